@@ -10,186 +10,286 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A RateLimiter decides how long an item that failed waits before it is tried again. Its methods must be
-// safe for concurrent use. Queues that share a RateLimiter share what it remembers about their items.
+// A RateLimiter is a backoff policy: it decides how long a failed item waits
+// before its next attempt. It has the methods of client-go's TypedRateLimiter,
+// so the two are interchangeable.
+//
+// Implementations must be safe for concurrent use. Queues that share a
+// RateLimiter share its failure counts.
 type RateLimiter[T comparable] interface {
-	// When counts a failure of item and returns how long item should wait. Zero or less means not at all.
+	// When records a failure of item and returns its backoff. Zero or less
+	// means that the item is retried immediately.
 	When(item T) time.Duration
-	// Forget clears the failures of item.
+
+	// Forget resets the failure count of item.
 	Forget(item T)
-	// NumRequeues returns how often When was called for item since the last Forget.
+
+	// NumRequeues returns the number of failures of item since the last Forget,
+	// or zero if the limiter does not count them.
 	NumRequeues(item T) int
 }
 
-// itemLimiter counts the failures of each item, and delays it by their number.
-type itemLimiter[T comparable] struct {
-	delay    func(earlier int) time.Duration // after so many earlier failures
-	mu       sync.Mutex                      // guards failures
-	failures set[T, int]
-}
+// The nominal backoff of a queue that has no Limiter.
+const (
+	defaultBaseBackoff = time.Second
+	defaultMaxBackoff  = time.Minute
+)
 
-// lockAndFind locks l, and returns the failures of item, or nil.
-func (l *itemLimiter[T]) lockAndFind(item T) *element[T, int] {
-	hash := hashOf(item)
-	l.mu.Lock()
-	return l.failures.find(hash, item)
-}
+const maxDuration time.Duration = math.MaxInt64
 
-func (l *itemLimiter[T]) When(item T) time.Duration {
-	failures := l.lockAndFind(item)
-	defer l.mu.Unlock()
-	if failures == nil {
-		failures = &element[T, int]{key: item, hash: hashOf(item)}
-		l.failures.add(failures)
+// backoff returns the delay after a failure of item. If limiter is nil, it uses
+// the number of consecutive failures and jitter, a random number in [0, 1), to
+// compute "equal jitter" (Marc Brooker, Exponential Backoff and Jitter, 2015).
+func backoff[T comparable](limiter RateLimiter[T], item T, failures int, jitter float64) time.Duration {
+	if limiter != nil {
+		return limiter.When(item)
 	}
-	failures.value++
-	return l.delay(failures.value - 1)
+	nominal := exponentialDelay(defaultBaseBackoff, defaultMaxBackoff, failures)
+	return nominal - time.Duration(jitter*float64(nominal/2))
 }
 
-func (l *itemLimiter[T]) Forget(item T) {
-	failures := l.lockAndFind(item)
-	defer l.mu.Unlock()
-	if failures != nil {
-		l.failures.remove(failures)
+// forget calls limiter.Forget unless limiter is nil.
+func forget[T comparable](limiter RateLimiter[T], item T) {
+	if limiter != nil {
+		limiter.Forget(item)
 	}
 }
 
-func (l *itemLimiter[T]) NumRequeues(item T) int {
-	failures := l.lockAndFind(item)
-	defer l.mu.Unlock()
-	if failures == nil {
-		return 0
+// exponentialDelay returns base for the first failure, and doubles it for each
+// further one up to limit.
+func exponentialDelay(base, limit time.Duration, failures int) time.Duration {
+	doublings := failures - 1
+	if base > limit>>doublings { // shifting base instead could overflow
+		return limit
 	}
-	return failures.value
+	return base << doublings
 }
 
-// NewItemExponentialFailureRateLimiter returns a limiter that delays an item by baseDelay after its first
-// failure and twice as long after each further one, up to maxDelay. It panics if a delay is negative.
+// The parameters of client-go's default limiter.
+const (
+	controllerBaseDelay = 5 * time.Millisecond
+	controllerMaxDelay  = 1000 * time.Second
+	controllerRate      = 10
+	controllerBurst     = 100
+)
+
+// NewDefaultControllerRateLimiter returns the limiter that Kubernetes
+// controllers use by default. Each item backs off exponentially from 5 ms, and
+// all items share a budget of 10 retries per second with bursts of 100. No
+// delay exceeds 1000 seconds, even if that overdraws the budget.
+func NewDefaultControllerRateLimiter[T comparable]() RateLimiter[T] {
+	return NewMaxOfRateLimiter(
+		NewItemExponentialFailureRateLimiter[T](controllerBaseDelay, controllerMaxDelay),
+		&bucketLimiter[T]{
+			bucket:   rate.NewLimiter(controllerRate, controllerBurst),
+			maxDelay: controllerMaxDelay,
+		},
+	)
+}
+
+// NewItemExponentialFailureRateLimiter returns a limiter that delays an item by
+// baseDelay after its first failure, and doubles the delay with each further
+// failure up to maxDelay. It panics if either argument is negative.
 func NewItemExponentialFailureRateLimiter[T comparable](baseDelay, maxDelay time.Duration) RateLimiter[T] {
-	must(baseDelay >= 0 && maxDelay >= 0, "negative delay")
-	return &itemLimiter[T]{delay: func(earlier int) time.Duration {
-		if baseDelay > maxDelay>>earlier { // like baseDelay<<earlier > maxDelay, but cannot overflow
-			return maxDelay
-		}
-		return baseDelay << earlier
+	checkDelay(baseDelay)
+	checkDelay(maxDelay)
+	return &itemLimiter[T]{delay: func(failures int) time.Duration {
+		return exponentialDelay(baseDelay, maxDelay, failures)
 	}}
 }
 
-// NewItemFastSlowRateLimiter returns a limiter that delays an item by fastDelay after each of its first
-// maxFastAttempts failures, and by slowDelay after each further one. It panics if one is negative.
+// NewItemFastSlowRateLimiter returns a limiter that delays an item by fastDelay
+// after each of its first maxFastAttempts failures, and by slowDelay from then
+// on. It panics if an argument is negative.
 func NewItemFastSlowRateLimiter[T comparable](fastDelay, slowDelay time.Duration, maxFastAttempts int) RateLimiter[T] {
-	must(fastDelay >= 0 && slowDelay >= 0 && maxFastAttempts >= 0, "negative delay or number of attempts")
-	return &itemLimiter[T]{delay: func(earlier int) time.Duration {
-		if earlier < maxFastAttempts {
+	checkDelay(fastDelay)
+	checkDelay(slowDelay)
+	if maxFastAttempts < 0 {
+		panic("typedqueue: negative number of attempts")
+	}
+	return &itemLimiter[T]{delay: func(failures int) time.Duration {
+		if failures <= maxFastAttempts {
 			return fastDelay
 		}
 		return slowDelay
 	}}
 }
 
-// longestDelay bounds the default limiter, and is the delay while a bucket grants no tokens.
-const longestDelay = 1000 * time.Second
+// An itemLimiter derives each item's delay from its number of failures.
+type itemLimiter[T comparable] struct {
+	delay func(failures int) time.Duration
 
-type bucketLimiter[T comparable] struct {
-	limiter  *rate.Limiter
-	maxDelay time.Duration // longer delays are cut short, and take no token
-	mu       sync.Mutex    // held from ReserveN to CancelAt, which can undo only the newest reservation
+	mu       sync.Mutex // guards failures
+	failures shrinkingMap[T, int]
 }
 
-// NewBucketRateLimiter returns a limiter that takes a token from limiter for each failure, and delays the
-// item until the token is there, however long that is. All items share the tokens, so many failures of
-// one delay the others. It panics if limiter is nil, or its rate or burst is 0. If one of them is set to
-// 0 later, items wait 1000 s and take no token.
-func NewBucketRateLimiter[T comparable](limiter *rate.Limiter) RateLimiter[T] {
-	must(limiter != nil, "nil limiter")
-	limit, burst := limiter.Limit(), limiter.Burst()
-	must(limit > 0 && (burst > 0 || limit == rate.Inf), "a limiter that never grants a token")
-	return &bucketLimiter[T]{limiter: limiter, maxDelay: math.MaxInt64}
+func (l *itemLimiter[T]) When(item T) time.Duration {
+	checkKey(item)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	failures := l.failures.get(item) + 1
+	l.failures.set(item, failures)
+	return l.delay(failures)
+}
+
+func (l *itemLimiter[T]) Forget(item T) {
+	checkKey(item)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.failures.delete(item)
+}
+
+func (l *itemLimiter[T]) NumRequeues(item T) int {
+	checkKey(item)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failures.get(item)
+}
+
+// NewBucketRateLimiter returns a limiter that reserves a token from bucket for
+// each failure and delays the item until that token is available. All items
+// share the bucket, so the failures of one delay the retries of the others.
+//
+// It panics if bucket is nil or has a zero rate or burst. If the bucket is
+// later changed to grant no tokens, items are delayed by 1000 seconds.
+func NewBucketRateLimiter[T comparable](bucket *rate.Limiter) RateLimiter[T] {
+	if bucket == nil {
+		panic("typedqueue: nil limiter")
+	}
+	if !grantsTokens(bucket) {
+		panic("typedqueue: limiter never grants a token")
+	}
+	return &bucketLimiter[T]{bucket: bucket, maxDelay: maxDuration}
+}
+
+// grantsTokens reports whether bucket can keep granting tokens.
+func grantsTokens(bucket *rate.Limiter) bool {
+	return bucket.Limit() == rate.Inf || (bucket.Limit() > 0 && bucket.Burst() > 0)
+}
+
+// A bucketLimiter spaces the retries of all items with a token bucket.
+type bucketLimiter[T comparable] struct {
+	maxDelay time.Duration
+
+	// mu makes reserving and canceling a token atomic, because only the latest
+	// reservation can be fully refunded.
+	mu     sync.Mutex
+	bucket *rate.Limiter
 }
 
 func (l *bucketLimiter[T]) When(T) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := time.Now()
-	token := l.limiter.ReserveN(now, 1)
-	delay := token.DelayFrom(now)
-	if delay == rate.InfDuration {
-		delay = longestDelay
-	} else if delay <= l.maxDelay {
+
+	t := time.Now()
+	token := l.bucket.ReserveN(t, 1)
+	delay := token.DelayFrom(t)
+	if delay != rate.InfDuration && delay <= l.maxDelay {
 		return delay
 	}
-	token.CancelAt(now)
-	return min(delay, l.maxDelay)
+
+	// The item will not wait for its token. Refund it, or the bucket's debt
+	// would grow without bound.
+	token.CancelAt(t)
+	return controllerMaxDelay
 }
 
 func (l *bucketLimiter[T]) Forget(T)          {}
 func (l *bucketLimiter[T]) NumRequeues(T) int { return 0 }
 
-type maxOfLimiter[T comparable] []RateLimiter[T]
-
-// NewMaxOfRateLimiter returns a limiter that asks all limiters and returns the longest delay and the
-// largest NumRequeues. Without limiters it never delays. It panics if one is nil.
+// NewMaxOfRateLimiter returns a limiter that consults all of limiters and
+// reports the longest delay and the highest failure count. With no arguments it
+// never delays. It panics if a limiter is nil.
 func NewMaxOfRateLimiter[T comparable](limiters ...RateLimiter[T]) RateLimiter[T] {
-	must(!slices.Contains(limiters, nil), "nil limiter")
+	for _, limiter := range limiters {
+		checkLimiter(limiter)
+	}
 	return maxOfLimiter[T](slices.Clone(limiters))
 }
 
-func (m maxOfLimiter[T]) When(item T) (longest time.Duration) {
-	for _, l := range m {
-		longest = max(longest, l.When(item))
+type maxOfLimiter[T comparable] []RateLimiter[T]
+
+func (m maxOfLimiter[T]) When(item T) time.Duration {
+	var longest time.Duration
+	for _, limiter := range m {
+		longest = max(longest, limiter.When(item))
 	}
 	return longest
 }
 
 func (m maxOfLimiter[T]) Forget(item T) {
-	for _, l := range m {
-		l.Forget(item)
+	for _, limiter := range m {
+		limiter.Forget(item)
 	}
 }
 
-func (m maxOfLimiter[T]) NumRequeues(item T) (most int) {
-	for _, l := range m {
-		most = max(most, l.NumRequeues(item))
+func (m maxOfLimiter[T]) NumRequeues(item T) int {
+	highest := 0
+	for _, limiter := range m {
+		highest = max(highest, limiter.NumRequeues(item))
 	}
-	return most
+	return highest
 }
 
-// changedLimiter changes the delays of another limiter.
-type changedLimiter[T comparable] struct {
-	RateLimiter[T]
-	change func(delay time.Duration) time.Duration
-}
-
-func (l changedLimiter[T]) When(item T) time.Duration {
-	return l.change(max(0, l.RateLimiter.When(item)))
-}
-
-// NewWithMaxWaitRateLimiter returns a limiter with the delays of limiter, but none longer than maxDelay.
-// It panics if limiter is nil or maxDelay is negative.
+// NewWithMaxWaitRateLimiter returns a limiter that caps the delays of limiter
+// at maxDelay. It panics if limiter is nil or maxDelay is negative.
 func NewWithMaxWaitRateLimiter[T comparable](limiter RateLimiter[T], maxDelay time.Duration) RateLimiter[T] {
-	must(limiter != nil, "nil limiter")
-	must(maxDelay >= 0, "negative delay")
-	return changedLimiter[T]{limiter, func(delay time.Duration) time.Duration { return min(delay, maxDelay) }}
+	checkLimiter(limiter)
+	checkDelay(maxDelay)
+	return &maxWaitLimiter[T]{RateLimiter: limiter, maxDelay: maxDelay}
 }
 
-// NewWithJitterRateLimiter returns a limiter that adds to each delay of limiter a random part of factor
-// times the delay, so that items that failed together are not retried together. It panics if limiter is
-// nil, or factor is negative or not finite.
+type maxWaitLimiter[T comparable] struct {
+	RateLimiter[T]
+	maxDelay time.Duration
+}
+
+func (l *maxWaitLimiter[T]) When(item T) time.Duration {
+	delay := max(l.RateLimiter.When(item), 0)
+	return min(delay, l.maxDelay)
+}
+
+// NewWithJitterRateLimiter returns a limiter that extends each delay d of
+// limiter by a uniformly random amount of up to factor*d, so that items that
+// fail together are not retried together. It panics if limiter is nil, or if
+// factor is negative or not finite.
 func NewWithJitterRateLimiter[T comparable](limiter RateLimiter[T], factor float64) RateLimiter[T] {
-	must(limiter != nil, "nil limiter")
-	must(factor >= 0 && factor <= math.MaxFloat64, "jitter factor that is negative or not finite")
-	return changedLimiter[T]{limiter, func(delay time.Duration) time.Duration {
-		longer := float64(delay) * (1 + factor*rand.Float64())
-		return max(delay, time.Duration(min(longer, 1<<62))) // 1<<62 does not overflow
-	}}
+	checkLimiter(limiter)
+	if factor < 0 || math.IsNaN(factor) || math.IsInf(factor, 0) {
+		panic("typedqueue: jitter factor is negative or not finite")
+	}
+	return &jitterLimiter[T]{RateLimiter: limiter, factor: factor}
 }
 
-// NewDefaultControllerRateLimiter returns the default limiter of Kubernetes' controllers: an item waits 5
-// ms after its first failure, and twice as long after each further one. All items together have 10
-// retries a second, with bursts of 100. No delay exceeds 1000 s, even if more items are then retried.
-func NewDefaultControllerRateLimiter[T comparable]() RateLimiter[T] {
-	return NewMaxOfRateLimiter(
-		NewItemExponentialFailureRateLimiter[T](5*time.Millisecond, longestDelay),
-		&bucketLimiter[T]{limiter: rate.NewLimiter(10, 100), maxDelay: longestDelay},
-	)
+type jitterLimiter[T comparable] struct {
+	RateLimiter[T]
+	factor float64
+}
+
+func (l *jitterLimiter[T]) When(item T) time.Duration {
+	delay := max(l.RateLimiter.When(item), 0)
+	return addJitter(delay, l.factor)
+}
+
+// addJitter returns d plus a random amount of up to factor*d, or maxDuration if
+// that overflows.
+func addJitter(d time.Duration, factor float64) time.Duration {
+	extra := rand.Float64() * factor * float64(d)
+	if extra >= float64(maxDuration-d) {
+		return maxDuration
+	}
+	return d + time.Duration(extra)
+}
+
+func checkDelay(d time.Duration) {
+	if d < 0 {
+		panic("typedqueue: negative delay")
+	}
+}
+
+func checkLimiter[T comparable](limiter RateLimiter[T]) {
+	if limiter == nil {
+		panic("typedqueue: nil limiter")
+	}
 }

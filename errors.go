@@ -1,0 +1,218 @@
+package typedqueue
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"strings"
+	"time"
+)
+
+// ErrShutDown is returned instead of an item once a queue has been shut down
+// and has nothing more to deliver.
+var ErrShutDown = errors.New("typedqueue: queue is shut down")
+
+// Terminal marks err as not worth retrying, so that the item is discarded. It
+// returns a [*TerminalError], or nil if err is nil.
+func Terminal(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &TerminalError{Err: err}
+}
+
+// A TerminalError is the marker that [Terminal] returns.
+type TerminalError struct {
+	// Err is the reason for the failure.
+	Err error
+}
+
+// Error returns the message of e.Err.
+func (e *TerminalError) Error() string { return fmt.Sprint(e.Err) }
+
+// Unwrap returns e.Err.
+func (e *TerminalError) Unwrap() error { return e.Err }
+
+// RetryAfter reports that the work cannot be done yet for a reason unrelated to
+// the item, such as an overloaded server. The item is retried after d, or after
+// one second if d is not positive, and adding it does not shorten the wait. The
+// attempt is not a failure, so it does not count toward [Runner.MaxAttempts].
+//
+// RetryAfter returns a [*RetryAfterError], even if err is nil.
+func RetryAfter(d time.Duration, err error) error {
+	return &RetryAfterError{Delay: d, Err: err}
+}
+
+// A RetryAfterError is the marker that [RetryAfter] returns.
+type RetryAfterError struct {
+	// Delay is the minimum time until the next attempt.
+	Delay time.Duration
+
+	// Err is the reason for the delay. It may be nil.
+	Err error
+}
+
+// Error returns the message of e.Err, or describes the delay if e.Err is nil.
+func (e *RetryAfterError) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("typedqueue: retry after %v", e.Delay)
+	}
+	return e.Err.Error()
+}
+
+// Unwrap returns e.Err.
+func (e *RetryAfterError) Unwrap() error { return e.Err }
+
+// RequeueAfter reports success and asks a [Runner] to add the item again after
+// d, or immediately if d is not positive. Use it for periodic work. The request
+// is dropped if the item becomes ready sooner, and RunUntilIdle, WaitIdle and
+// Drain do not wait for d to elapse.
+//
+// RequeueAfter returns a [*RequeueAfterError].
+func RequeueAfter(d time.Duration) error {
+	return &RequeueAfterError{Delay: d}
+}
+
+// A RequeueAfterError is the marker that [RequeueAfter] returns.
+type RequeueAfterError struct {
+	// Delay is the time until the item is added again.
+	Delay time.Duration
+}
+
+// Error describes the delay.
+func (e *RequeueAfterError) Error() string {
+	return fmt.Sprintf("typedqueue: requeue after %v", e.Delay)
+}
+
+// ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
+// Items that are absent or map to nil have succeeded, so a nil or empty
+// ItemErrors means success.
+//
+// An ItemErrors may be wrapped, or joined with errors that apply to the whole
+// batch. Markers belong on its values: [Terminal] or [RetryAfter] around an
+// ItemErrors applies to every item of the batch.
+type ItemErrors[T comparable] map[T]error
+
+// Error returns the number of items that have an error.
+func (e ItemErrors[T]) Error() string {
+	return fmt.Sprintf("typedqueue: errors for %d items", e.numErrors())
+}
+
+// Unwrap returns the non-nil errors in e, in unspecified order.
+func (e ItemErrors[T]) Unwrap() []error {
+	var errs []error
+	for _, err := range e {
+		if err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return errs
+}
+
+func (e ItemErrors[T]) numErrors() int { return len(e.Unwrap()) }
+
+// An IncompleteError describes the work that [Runner.RunUntilIdle] did not
+// finish.
+type IncompleteError[T comparable] struct {
+	// Failed holds the last failure of each item that was discarded and did not
+	// succeed later, in the order of those failures.
+	Failed []Failure[T]
+
+	// Remaining holds the items that are still dirty or processing, in
+	// unspecified order. They are still in the queue.
+	Remaining []T
+
+	// Cause is why the run ended early: the cause of its context, [ErrShutDown]
+	// or an error as described at [Runner.Run]. It is nil if no work was cut
+	// short.
+	Cause error
+}
+
+// Error returns a summary whose length does not depend on the number of items.
+func (e *IncompleteError[T]) Error() string {
+	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed), len(e.Remaining))
+	if len(e.Failed) > 0 {
+		first := e.Failed[0]
+		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(first.Item), summarize(first.Err))
+	}
+	if e.Cause != nil {
+		msg += ": " + e.Cause.Error()
+	}
+	return msg
+}
+
+// Unwrap returns e.Cause, if any, and the error of each failure.
+func (e *IncompleteError[T]) Unwrap() []error {
+	var errs []error
+	if e.Cause != nil {
+		errs = append(errs, e.Cause)
+	}
+	for _, f := range e.Failed {
+		errs = append(errs, f.Err)
+	}
+	return errs
+}
+
+func (*IncompleteError[T]) hidesMarkers() {}
+
+// summarize formats v as one short line.
+func summarize(v any) string {
+	const maxRunes = 120
+	line, _, _ := strings.Cut(fmt.Sprint(v), "\n")
+	if runes := []rune(line); len(runes) > maxRunes {
+		return string(runes[:maxRunes]) + "..."
+	}
+	return line
+}
+
+// A PanicError reports that a callback panicked. It is always an ordinary
+// failure, even if its value is a marker such as [Terminal].
+type PanicError struct {
+	// Value is the value that was passed to panic.
+	Value any
+
+	// Stack is the goroutine's stack trace, as formatted by [debug.Stack].
+	Stack []byte
+}
+
+// Error returns the panic value followed by the stack trace.
+func (e *PanicError) Error() string {
+	return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack)
+}
+
+// Unwrap returns e.Value if it is an error, and nil otherwise.
+func (e *PanicError) Unwrap() error {
+	err, _ := e.Value.(error)
+	return err
+}
+
+// catchPanic calls f. It returns a *PanicError if f panics, and nil otherwise.
+func catchPanic(f func()) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	f()
+	return nil
+}
+
+// errGoexit reports that a callback ended one of our goroutines, as t.Fatal
+// does in a test.
+var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
+
+// catchGoexit calls f. If f calls runtime.Goexit, cleanup runs before the
+// goroutine exits. If f panics, the panic continues and cleanup does not run.
+func catchGoexit(f, cleanup func()) {
+	returned := false
+	defer func() {
+		if v := recover(); v != nil {
+			panic(v)
+		}
+		if !returned {
+			cleanup()
+		}
+	}()
+	f()
+	returned = true
+}

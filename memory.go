@@ -1,0 +1,102 @@
+package typedqueue
+
+import (
+	"iter"
+	"maps"
+)
+
+// Maps and slices keep their storage when elements are removed. To release
+// memory after a burst, we reallocate those that are large and nearly empty.
+// The copy is made under a lock, and a high shrinkFactor keeps it short.
+const (
+	minShrinkCapacity = 1024
+	shrinkFactor      = 128
+)
+
+func shouldShrink(length, capacity int) bool {
+	return capacity > minShrinkCapacity && length <= capacity/shrinkFactor
+}
+
+// shrinkSlice returns s, or a smaller copy if s is nearly empty.
+func shrinkSlice[E any](s []E) []E {
+	if shouldShrink(len(s), cap(s)) {
+		return append([]E(nil), s...)
+	}
+	return s
+}
+
+// reallocateMap returns a copy of m that is no larger than necessary.
+// maps.Clone would preserve the capacity.
+func reallocateMap[M ~map[K]V, K comparable, V any](m M) M {
+	smaller := make(M, len(m))
+	maps.Copy(smaller, m)
+	return smaller
+}
+
+// A shrinkingMap is a built-in map that is reallocated when it is nearly empty.
+// The zero value is an empty map.
+type shrinkingMap[K comparable, V any] struct {
+	m    map[K]V
+	peak int // approximates the capacity, which Go does not expose
+}
+
+func (s *shrinkingMap[K, V]) len() int             { return len(s.m) }
+func (s *shrinkingMap[K, V]) all() iter.Seq2[K, V] { return maps.All(s.m) }
+func (s *shrinkingMap[K, V]) keys() iter.Seq[K]    { return maps.Keys(s.m) }
+func (s *shrinkingMap[K, V]) values() iter.Seq[V]  { return maps.Values(s.m) }
+
+// get returns the value of key, or the zero value if key is absent.
+func (s *shrinkingMap[K, V]) get(key K) V {
+	return s.m[key]
+}
+
+// lookup is like get but also reports whether key is present.
+func (s *shrinkingMap[K, V]) lookup(key K) (V, bool) {
+	value, ok := s.m[key]
+	return value, ok
+}
+
+func (s *shrinkingMap[K, V]) set(key K, value V) {
+	if s.m == nil {
+		s.m = make(map[K]V)
+	}
+	s.m[key] = value
+	s.peak = max(s.peak, len(s.m))
+}
+
+func (s *shrinkingMap[K, V]) delete(key K) {
+	delete(s.m, key)
+	if shouldShrink(len(s.m), s.peak) {
+		s.m = reallocateMap(s.m)
+		s.peak = len(s.m)
+	}
+}
+
+// maxFree is the number of values that a freeList retains.
+const maxFree = 256
+
+// A freeList recycles values, so that a queue in a steady state does not
+// allocate. It relies on its owner's mutex, which makes it cheaper than a
+// sync.Pool.
+type freeList[E any] struct {
+	free []*E
+}
+
+// get returns a value that was passed to put, or else a new zero value.
+func (f *freeList[E]) get() *E {
+	if len(f.free) == 0 {
+		return new(E)
+	}
+	last := len(f.free) - 1
+	e := f.free[last]
+	f.free[last] = nil
+	f.free = f.free[:last]
+	return e
+}
+
+// put makes e available for reuse.
+func (f *freeList[E]) put(e *E) {
+	if len(f.free) < maxFree {
+		f.free = append(f.free, e)
+	}
+}

@@ -1,0 +1,416 @@
+package typedqueue
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// An objectQueue is the part that FIFO and DeltaFIFO share: a queue of keys
+// that each carry a payload, which is an object or a list of deltas. It keeps
+// the same invariant as Queue: a key is ready or delayed if and only if it is
+// dirty and not processing.
+type objectQueue[K comparable, P any] struct {
+	mu         sync.Mutex // guards the fields below and every entry
+	entries    shrinkingMap[K, *objectEntry[K, P]]
+	ready      list[*objectEntry[K, P]]
+	processing list[*objectEntry[K, P]]
+	delayed    Heap[*objectEntry[K, P], instant] // by the end of their backoff
+	timer      *deadlineTimer
+	free       freeList[objectEntry[K, P]]
+
+	shutDown    bool
+	consumers   waitList // goroutines waiting in Pop
+	idleWaiters waitList // goroutines waiting for entries to be empty
+	initial     initialList[K]
+	stats       Stats // the counters and Failing; Stats computes the rest
+}
+
+// An objectEntry is the record of a key that is dirty, processing or both.
+type objectEntry[K comparable, P any] struct {
+	links[*objectEntry[K, P]] // in objectQueue.ready or objectQueue.processing
+
+	key      K
+	pending  P // payload of the next attempt, if dirty is set
+	inFlight P // payload of the attempt in flight
+	history  history
+	state    state
+	dirty    bool
+
+	// These describe the attempt in flight. Only FIFO sets them.
+	canceled   bool // the key was deleted, so the result is to be ignored
+	superseded bool // the key was replaced, so inFlight is not to be retried
+}
+
+// takePending removes and returns e's pending payload.
+func (e *objectEntry[K, P]) takePending() P {
+	var zero P
+	payload := e.pending
+	e.pending = zero
+	e.dirty = false
+	return payload
+}
+
+// A retryPolicy says how an objectQueue requeues a failed attempt.
+type retryPolicy[K comparable, P any] struct {
+	limiter RateLimiter[K]         // nil means the default backoff
+	merge   func(older, newer P) P // nil means that the newer payload wins
+}
+
+func (q *objectQueue[K, P]) init() {
+	q.delayed = *NewHeap[*objectEntry[K, P]](cmp.Compare[instant])
+	q.timer = newDeadlineTimer(q.expireDeadlines)
+	q.initial = initialList[K]{keys: make(Set[K]), synced: make(chan struct{})}
+}
+
+// admitLocked must precede every write. It reports whether the queue is open,
+// and otherwise counts n objects as rejected.
+func (q *objectQueue[K, P]) admitLocked(n int) bool {
+	if q.shutDown {
+		q.stats.Rejected += uint64(n)
+	}
+	return !q.shutDown
+}
+
+// markDirtyLocked marks key dirty and returns its entry, whose pending payload
+// the caller must set. A key that is ready or delayed stays where it is.
+func (q *objectQueue[K, P]) markDirtyLocked(key K) *objectEntry[K, P] {
+	e := q.entries.get(key)
+	if e == nil {
+		e = q.free.get()
+		e.key = key
+		q.entries.set(key, e)
+		q.enqueueLocked(e)
+	}
+
+	if e.dirty {
+		q.stats.Deduplicated++
+	} else {
+		q.stats.Adds++
+	}
+	e.dirty = true
+	return e
+}
+
+func (q *objectQueue[K, P]) enqueueLocked(e *objectEntry[K, P]) {
+	e.state = stateReady
+	q.ready.pushBack(e)
+	q.consumers.signal()
+}
+
+// pendingLocked returns key's pending payload, if it has one.
+func (q *objectQueue[K, P]) pendingLocked(key K) (payload P, ok bool) {
+	if e := q.entries.get(key); e != nil && e.dirty {
+		return e.pending, true
+	}
+	return payload, false
+}
+
+func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if !q.admitLocked(1) {
+		return
+	}
+	if _, ok := q.pendingLocked(key); !ok {
+		q.markDirtyLocked(key).pending = payload
+		q.initial.seal()
+	}
+}
+
+// pop implements Pop.
+func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], process func(K, P, bool) error) error {
+	checkContext(ctx)
+	e, initial, err := q.startAttempt(ctx)
+	if err != nil {
+		return err
+	}
+
+	r := result{outcome: outcomeFailure} // in case process panics
+	defer func() { q.completeAttempt(e, initial, r, policy) }()
+
+	// Neither e.key nor e.inFlight changes during the attempt.
+	r = classify(process(e.key, e.inFlight, initial))
+	if r.requeue {
+		// A success consumes the payload, so there would be nothing to requeue.
+		r.outcome = max(r.outcome, outcomeFailure)
+	}
+	if r.outcome == outcomeSuccess {
+		return nil
+	}
+	return r.handledErr()
+}
+
+// startAttempt waits for a ready key and marks it as processing. It also
+// reports whether the key is part of the initial list.
+func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K, P], initial bool, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.consumers.waitUntil(ctx, &q.mu, func() bool {
+		return q.ready.len > 0 || q.exhaustedLocked()
+	})
+	if err := ctx.Err(); err != nil {
+		if q.ready.len > 0 {
+			q.consumers.signal() // we may have consumed the signal for that key
+		}
+		return nil, false, err
+	}
+	if q.exhaustedLocked() {
+		return nil, false, ErrShutDown
+	}
+
+	e = q.ready.front
+	q.ready.remove(e)
+	e.inFlight = e.takePending()
+	e.state = stateProcessing
+	q.processing.pushBack(e)
+
+	if q.exhaustedLocked() {
+		q.consumers.broadcast()
+	}
+	return e, q.initial.keys.Contains(e.key), nil
+}
+
+// exhaustedLocked reports whether Pop should report shutdown.
+func (q *objectQueue[K, P]) exhaustedLocked() bool {
+	return q.shutDown && q.ready.len == 0 && q.delayed.Len() == 0
+}
+
+// completeAttempt ends the attempt on e with result r.
+func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, r result, policy retryPolicy[K, P]) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	var delay time.Duration
+	if !e.canceled {
+		delay = q.applyLocked(e, r, policy)
+	}
+	if initial && (r.outcome == outcomeSuccess || r.outcome == outcomeTerminal) {
+		q.initial.done(e.key)
+	}
+
+	var zero P
+	q.stats.Completed++
+	q.processing.remove(e)
+	e.inFlight = zero
+	e.canceled = false
+	e.superseded = false
+
+	switch {
+	case !e.dirty:
+		q.recycleLocked(e)
+	case delay > 0:
+		end := now().add(delay)
+		e.state = stateDelayed
+		q.delayed.Set(e, end)
+		q.timer.fireBy(end)
+	default:
+		q.enqueueLocked(e)
+	}
+}
+
+// applyLocked acts on the result of the attempt on e, and returns the minimum
+// time until its next attempt.
+func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy retryPolicy[K, P]) time.Duration {
+	const noMaxAttempts = 0
+	d := decide(&r, e.history, noMaxAttempts)
+	q.setHistoryLocked(e, d.history)
+
+	delay := r.retryAfter
+	switch d.outcome {
+	case outcomeSuccess:
+		q.stats.Succeeded++
+		forget(policy.limiter, e.key)
+	case outcomeTerminal:
+		q.stats.Discarded++
+		forget(policy.limiter, e.key)
+	case outcomePostponed:
+		q.stats.Postponed++
+		q.requeueLocked(e, policy)
+	case outcomeFailure:
+		q.stats.Retries++
+		q.requeueLocked(e, policy)
+		delay = max(delay, backoff(policy.limiter, e.key, d.streak, rand.Float64()))
+	}
+	return delay
+}
+
+// requeueLocked makes the payload of the attempt on e pending again.
+func (q *objectQueue[K, P]) requeueLocked(e *objectEntry[K, P], policy retryPolicy[K, P]) {
+	switch {
+	case !e.dirty:
+		e.pending = e.inFlight
+	case policy.merge != nil && !e.superseded:
+		e.pending = policy.merge(e.inFlight, e.pending)
+	}
+	q.markDirtyLocked(e.key)
+}
+
+func (q *objectQueue[K, P]) setHistoryLocked(e *objectEntry[K, P], h history) {
+	q.stats.updateFailing(e.history, h)
+	e.history = h
+}
+
+// recycleLocked removes e, which must not be in a list or heap. The caller must
+// not use e afterward.
+func (q *objectQueue[K, P]) recycleLocked(e *objectEntry[K, P]) {
+	q.initial.done(e.key)
+	q.entries.delete(e.key)
+	*e = objectEntry[K, P]{}
+	q.free.put(e)
+
+	if q.entries.len() == 0 {
+		q.idleWaiters.broadcast()
+	}
+}
+
+// expireDeadlines enqueues the keys whose backoff has ended. It is called when
+// q.timer fires.
+func (q *objectQueue[K, P]) expireDeadlines() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	t := now()
+	for range maxExpirations {
+		if earliest(&q.delayed) > t {
+			break
+		}
+		e, _, _ := q.delayed.Pop()
+		q.enqueueLocked(e)
+	}
+	q.timer.reset(earliest(&q.delayed))
+}
+
+// waitIdle blocks until no key is dirty or processing. It reports false if ctx
+// is done first.
+func (q *objectQueue[K, P]) waitIdle(ctx context.Context) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.idleWaiters.waitUntil(ctx, &q.mu, func() bool { return q.entries.len() == 0 })
+}
+
+// Len returns the number of pending keys, including those that are in backoff
+// or were written again during an attempt.
+func (q *objectQueue[K, P]) Len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	n := q.ready.len + q.delayed.Len()
+	for e := range q.processing.all() {
+		if e.dirty {
+			n++
+		}
+	}
+	return n
+}
+
+// Keys returns the pending keys: first the ready ones in order of delivery,
+// then the rest.
+func (q *objectQueue[K, P]) Keys() []K {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	var keys []K
+	for _, e := range q.dirtyEntriesLocked() {
+		keys = append(keys, e.key)
+	}
+	return keys
+}
+
+func (q *objectQueue[K, P]) dirtyEntriesLocked() []*objectEntry[K, P] {
+	entries := slices.Collect(q.ready.all())
+	for e := range q.delayed.All() {
+		entries = append(entries, e)
+	}
+	for e := range q.processing.all() {
+		if e.dirty {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// Stats returns the queue's gauges and counters. Scheduled, Paused,
+// UnmatchedDones and the durations do not apply and are zero.
+func (q *objectQueue[K, P]) Stats() Stats {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	s := q.stats
+	s.Ready = q.ready.len
+	s.Processing = q.processing.len
+	s.Delayed = q.delayed.Len()
+	return s
+}
+
+// ShutDown makes the queue ignore further writes, each object of which counts
+// in Stats.Rejected. Pop still delivers everything that is pending, including
+// retries, and then returns [ErrShutDown]. ShutDown does not block and may be
+// called more than once.
+func (q *objectQueue[K, P]) ShutDown() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.shutDown = true
+	q.consumers.broadcast()
+}
+
+// ShuttingDown reports whether ShutDown has been called.
+func (q *objectQueue[K, P]) ShuttingDown() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.shutDown
+}
+
+// HasSynced reports whether the initial list has been processed. If the first
+// write is a Replace, that is when each key it enqueued has succeeded, been
+// discarded or been deleted from a FIFO. If any other write changes the queue
+// first, there is no initial list and HasSynced is true from then on.
+func (q *objectQueue[K, P]) HasSynced() bool {
+	select {
+	case <-q.initial.synced:
+		return true
+	default:
+		return false
+	}
+}
+
+// Synced returns a channel that is closed when HasSynced becomes true.
+func (q *objectQueue[K, P]) Synced() <-chan struct{} {
+	return q.initial.synced
+}
+
+// An initialList tracks the keys that HasSynced is waiting for.
+type initialList[K comparable] struct {
+	keys   Set[K]        // not processed yet
+	sealed bool          // the first write is over, so no key can join
+	synced chan struct{} // closed once sealed is set and keys is empty
+}
+
+// add records a key that a Replace has enqueued.
+func (l *initialList[K]) add(key K) {
+	if !l.sealed {
+		l.keys.Insert(key)
+	}
+}
+
+// seal records the end of a write.
+func (l *initialList[K]) seal() {
+	if !l.sealed && l.keys.Len() == 0 {
+		close(l.synced)
+	}
+	l.sealed = true
+}
+
+// done records that key needs no further attempt.
+func (l *initialList[K]) done(key K) {
+	if l.keys.Delete(key) && l.keys.Len() == 0 {
+		l.keys = nil // release the memory
+		close(l.synced)
+	}
+}

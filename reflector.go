@@ -1,0 +1,246 @@
+package typedqueue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A Source lists and watches objects for an [Informer]. It first calls
+// sink.Replace with all the objects that exist, and then reports each change
+// until it fails or ctx is done. A Source that cannot watch, such as a
+// [ListSource], returns nil after Replace and is polled at [Informer.Interval].
+//
+// An object that is missing from a list counts as deleted. If a list may be
+// incomplete, the Source must return an error instead of calling Replace.
+//
+// After an error or a panic, the Source is called again with a backoff that
+// grows from about a second to a minute. The backoff resets when the Source
+// returns nil or keeps watching for a minute after its list. [RetryAfter]
+// replaces the backoff, and [Terminal] stops the Informer.
+type Source[V any] func(ctx context.Context, sink Sink[V]) error
+
+// A Sink receives objects from a [Source]. [Store], [FIFO] and [DeltaFIFO]
+// implement it.
+type Sink[V any] interface {
+	// Add reports that obj has been created.
+	Add(obj V)
+
+	// Update reports a new version of obj.
+	Update(obj V)
+
+	// Delete reports that the object with obj's key has been deleted.
+	Delete(obj V)
+
+	// Replace reports that objs are all the objects that exist.
+	Replace(objs []V)
+}
+
+// ListSource returns a [Source] that polls list, which must return either all
+// the objects that exist or an error. It panics if list is nil.
+func ListSource[V any](list func(context.Context) ([]V, error)) Source[V] {
+	if list == nil {
+		panic("typedqueue: nil list function")
+	}
+	return func(ctx context.Context, sink Sink[V]) error {
+		objs, err := list(ctx)
+		if err != nil {
+			return err
+		}
+		sink.Replace(objs)
+		return nil
+	}
+}
+
+const (
+	defaultPollInterval = time.Second
+
+	// The backoff of a failing Source. With jitter it reaches one minute.
+	sourceBaseBackoff = time.Second
+	sourceMaxBackoff  = 40 * time.Second
+	sourceJitter      = 0.5
+
+	// minHealthyWatch is how long a Source must keep working after its list to
+	// reset the backoff. The list alone is not enough: a Source whose watch
+	// always fails would relist every second.
+	minHealthyWatch = time.Minute
+)
+
+var errNoList = errors.New("typedqueue: source returned without calling Replace")
+
+// A reflector calls a Source for the duration of one Informer.Run, and records
+// what it reports in a DeltaFIFO. It is the Sink that the Source writes to.
+type reflector[K comparable, V any] struct {
+	source   Source[V]
+	interval time.Duration
+	onError  func(error)
+	logger   *slog.Logger
+	fifo     *DeltaFIFO[K, V]
+	state    *syncState[K, V]
+	watchdog *watchdog[context.Context]
+	failing  atomic.Bool // a failure has been logged, but no recovery yet
+
+	// mu guards the fields below, since a Source may write from any goroutine.
+	mu        sync.Mutex
+	listedAt  instant // first write of the current call, or zero
+	hasListed bool    // some call has written
+}
+
+func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V]) *reflector[K, V] {
+	r := &reflector[K, V]{
+		source:   inf.source,
+		interval: inf.Interval,
+		onError:  inf.OnError,
+		logger:   cmp.Or(inf.Logger, slog.Default()),
+		fifo:     fifo,
+		state:    &inf.state,
+	}
+	if r.interval <= 0 {
+		r.interval = defaultPollInterval
+	}
+	r.watchdog = newWatchdog(func(ctx context.Context) {
+		r.logger.WarnContext(ctx, "typedqueue: source has not delivered its list", "after", slowThreshold)
+	})
+	return r
+}
+
+// run calls the Source repeatedly. It returns nil once ctx is done, or the
+// Source's error if that is terminal.
+func (r *reflector[K, V]) run(ctx context.Context) error {
+	defer r.watchdog.stop()
+
+	failures := 0
+	for ctx.Err() == nil {
+		res, watched := r.listAndWatch(ctx)
+		if ctx.Err() != nil && !res.panicked {
+			break
+		}
+		if res.err == nil || watched >= minHealthyWatch {
+			failures = 0
+		}
+
+		switch {
+		case res.err == nil:
+			r.reportSuccess()
+			if r.fifo.waitIdle(ctx) {
+				r.state.markListApplied()
+			}
+			r.state.waitNextList(ctx, r.interval)
+		case res.outcome == outcomeTerminal:
+			r.reportFailure(ctx, res, 0)
+			return res.handledErr()
+		case res.outcome == outcomePostponed:
+			r.reportFailure(ctx, res, res.retryAfter)
+			sleep(ctx, res.retryAfter)
+		default:
+			failures++
+			nominal := exponentialDelay(sourceBaseBackoff, sourceMaxBackoff, failures)
+			delay := max(addJitter(nominal, sourceJitter), res.retryAfter)
+			r.reportFailure(ctx, res, delay)
+			sleep(ctx, delay)
+		}
+	}
+	return nil
+}
+
+// listAndWatch calls the Source once. It returns the result, and how long the
+// Source kept running after its list.
+func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched time.Duration) {
+	r.state.markListStarted()
+	r.watchdog.begin(ctx)
+	if err := catchPanic(func() { res = classify(r.source(ctx, r)) }); err != nil {
+		res = classify(err)
+	}
+	r.watchdog.end()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.listedAt != 0 {
+		watched = r.listedAt.until(now())
+		r.listedAt = 0
+	}
+	if res.err == nil && !r.hasListed {
+		res = classify(errNoList)
+	}
+	return res, watched
+}
+
+// resyncEvery resyncs the DeltaFIFO periodically until ctx is done.
+func (r *reflector[K, V]) resyncEvery(ctx context.Context, period time.Duration) {
+	// Resync skips pending keys, so let those be processed first.
+	for sleep(ctx, period) && r.fifo.waitIdle(ctx) {
+		r.fifo.Resync()
+		r.state.signalWork()
+
+		// If the next period began now, slow handlers would never be idle, and
+		// run would wait forever to poll again.
+		r.fifo.waitIdle(ctx)
+	}
+}
+
+func (r *reflector[K, V]) Add(obj V) {
+	r.fifo.Add(obj)
+	r.afterWrite()
+}
+
+func (r *reflector[K, V]) Update(obj V) {
+	r.fifo.Update(obj)
+	r.afterWrite()
+}
+
+func (r *reflector[K, V]) Delete(obj V) {
+	r.fifo.Delete(obj)
+	r.afterWrite()
+}
+
+func (r *reflector[K, V]) Replace(objs []V) {
+	r.fifo.Replace(objs)
+	r.afterWrite()
+}
+
+// afterWrite wakes the process loop. The first write of a call counts as its
+// list, whichever method made it, because a Source may resume an earlier watch.
+func (r *reflector[K, V]) afterWrite() {
+	r.state.signalWork()
+
+	r.mu.Lock()
+	first := r.listedAt == 0
+	if first {
+		r.listedAt = now()
+		r.hasListed = true
+	}
+	r.mu.Unlock()
+
+	if first {
+		r.watchdog.end()
+		r.reportSuccess()
+	}
+}
+
+// reportFailure logs a failure of the Source and passes it to OnError.
+func (r *reflector[K, V]) reportFailure(ctx context.Context, res result, retryIn time.Duration) {
+	r.failing.Store(true)
+	switch {
+	case res.outcome == outcomeTerminal:
+		r.logger.ErrorContext(ctx, "typedqueue: source failed permanently", "err", res.err)
+	case res.panicked:
+		r.logger.ErrorContext(ctx, "typedqueue: source panicked", "err", res.err, "retryIn", retryIn)
+	default:
+		r.logger.WarnContext(ctx, "typedqueue: source failed", "err", res.err, "retryIn", retryIn)
+	}
+	if r.onError != nil {
+		r.onError(res.err)
+	}
+}
+
+// reportSuccess logs the recovery of the Source, if it was failing.
+func (r *reflector[K, V]) reportSuccess() {
+	if r.failing.Swap(false) {
+		r.logger.Info("typedqueue: source recovered")
+	}
+}

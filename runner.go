@@ -1,0 +1,373 @@
+package typedqueue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// A Runner processes the items of a queue with a pool of workers, and retries
+// those that fail. It requires Queue and either Process or ProcessBatch. Call
+// [Runner.Run] in a service, or [Runner.RunUntilIdle] for a finite job.
+//
+// A Runner holds only configuration, so it can be run more than once.
+type Runner[T comparable] struct {
+	// Queue supplies the items.
+	Queue *RateLimitingQueue[T]
+
+	// Process is called for each item, concurrently for different items but
+	// never for the same one. It may add items to the queue. Its result decides
+	// what happens next:
+	//
+	//   - nil: the item has succeeded, and its failures are forgotten.
+	//   - [RequeueAfter]: likewise, but the item is added again later.
+	//   - [RetryAfter]: the item is retried later; no failure is counted.
+	//   - any other error, or a panic: the item is retried with backoff.
+	//   - [Terminal]: the item is discarded.
+	//
+	// RequeueAfter, RetryAfter and Terminal are called markers. In a chain of
+	// wrapped errors, the outermost marker wins. Among joined errors, the one
+	// furthest down the list above wins; a retry waits at least for the longest
+	// RetryAfter, and the shortest RequeueAfter counts.
+	Process func(context.Context, T) error
+
+	// ProcessBatch may be set instead of Process. It receives the items that
+	// are ready, up to BatchSize, and may keep or modify the slice. A Runner
+	// never waits for a batch to fill.
+	//
+	// To report a result per item, return an [ItemErrors]. Any other error
+	// applies to every item of the batch. If the backend is down, return
+	// [RetryAfter] so that the outage does not count toward MaxAttempts.
+	ProcessBatch func(context.Context, []T) error
+
+	// BatchSize is the maximum number of items in a batch. It must be positive
+	// if ProcessBatch is set, and is otherwise unused.
+	BatchSize int
+
+	// Workers is the maximum number of concurrent calls to Process or
+	// ProcessBatch. Zero means one.
+	Workers int
+
+	// MaxAttempts is the number of consecutive failures after which an item is
+	// discarded. Zero means that items are retried until they succeed.
+	//
+	// A discarded item that is added again starts with no failures, but is not
+	// attempted until at least one second after the discard.
+	MaxAttempts int
+
+	// Timeout is how long a call may run before its context is canceled. The
+	// Runner still waits for the call and treats its result as usual. Zero or
+	// less means no timeout.
+	Timeout time.Duration
+
+	// GracePeriod is how long in-flight calls may continue after Run's context
+	// is canceled, before their own contexts are canceled too. Zero or less
+	// means that they are canceled immediately.
+	GracePeriod time.Duration
+
+	// RateLimit, if non-nil, limits the rate of calls across all workers. Each
+	// call takes one token, whether it is a first attempt, a retry or a batch.
+	// Items stay in the queue until the token is available, and the wait does
+	// not count toward Timeout.
+	RateLimit *rate.Limiter
+
+	// Informers are started with the Runner and stopped after its last call has
+	// returned. No item is processed until all of them have synced. To share an
+	// informer between Runners, leave it out and run it yourself.
+	Informers []Runnable
+
+	// OnFailure, if non-nil, is called after each failed attempt has been
+	// completed, so the next attempt may already have begun. It is not called
+	// for [RetryAfter], and it does not replace logging.
+	//
+	// OnFailure may be called concurrently. It may use the queue, but must not
+	// panic or wait for the queue to become idle.
+	OnFailure func(Failure[T])
+
+	// Logger receives the 1st, 2nd, 4th, 8th, ... consecutive failure or
+	// RetryAfter of an item, every panic and discard, errors during the grace
+	// period, and calls that run for more than a minute. Use [slog.Logger.With]
+	// to name the queue. If nil, [slog.Default] is used.
+	Logger *slog.Logger
+}
+
+// A Runnable is a background task that a [Runner] depends on. [Informer]
+// implements it.
+type Runnable interface {
+	// Run runs the task until ctx is done, and then returns nil or the
+	// context's error. Returning sooner is a failure.
+	Run(ctx context.Context) error
+
+	// WaitSynced blocks until items may be processed. It returns an error if
+	// ctx is done first.
+	WaitSynced(ctx context.Context) error
+}
+
+// A Failure describes a failed attempt.
+type Failure[T comparable] struct {
+	// Item is the item that failed.
+	Item T
+
+	// Err is or wraps the error that the attempt returned, or is a
+	// [*PanicError]. Its markers have no effect on another queue.
+	Err error
+
+	// Attempt is the number of consecutive failures, including this one.
+	Attempt int
+
+	// RetryIn is the time until the item is ready again, including any
+	// MinInterval. It is zero if no attempt will follow.
+	RetryIn time.Duration
+
+	// Discarded reports whether the Runner gave up, because Err is [Terminal]
+	// or Attempt has reached MaxAttempts.
+	Discarded bool
+}
+
+// Run processes items until ctx is done. It then starts no more calls, waits
+// for those in flight, even beyond GracePeriod, and returns context.Cause(ctx).
+// Unfinished items stay in the queue for [Queue.Drain] or another run. Once ctx
+// is done, an ordinary error requeues the item without counting as a failure,
+// unless the call exceeded its Timeout.
+//
+// If the queue is shut down, Run returns nil once nothing more can be
+// delivered. After ShutDown it does not wait for an informer to sync.
+//
+// Run stops early and returns an error if one of Informers fails, if a callback
+// calls [runtime.Goexit], or if RateLimit is changed to grant no tokens. It
+// panics, before starting anything, if a required field is missing, both
+// Process and ProcessBatch are set, a count is negative, or RateLimit has a
+// zero rate or burst.
+func (r *Runner[T]) Run(ctx context.Context) error {
+	p := newPool(ctx, r)
+	defer p.cancel(nil)
+
+	p.run()
+	return context.Cause(p.ctx)
+}
+
+// RunUntilIdle is like Run but also returns once the queue is idle, as defined
+// by [Queue.WaitIdle]. That includes retries, so without MaxAttempts an item
+// that keeps failing keeps it running. The queue stays open and can be reused.
+//
+// RunUntilIdle returns nil only if all work succeeded, and otherwise an
+// [*IncompleteError]. Additions scheduled by AddAfter or [RequeueAfter] stay in
+// the queue and do not count as unfinished.
+func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
+	p := newPool(ctx, r)
+	defer p.cancel(nil)
+
+	// A heap in which all values are equal is a map in insertion order.
+	p.discarded = NewHeap[T](func(a, b Failure[T]) int { return 0 })
+	p.untilIdle = true
+	p.run()
+	return p.incompleteError()
+}
+
+// checkConfig panics if r is invalid.
+func (r *Runner[T]) checkConfig() {
+	switch {
+	case r.Queue == nil:
+		panic("typedqueue: nil Runner.Queue")
+	case r.Process == nil && r.ProcessBatch == nil:
+		panic("typedqueue: Runner has neither Process nor ProcessBatch")
+	case r.Process != nil && r.ProcessBatch != nil:
+		panic("typedqueue: Runner has both Process and ProcessBatch")
+	case r.ProcessBatch != nil && r.BatchSize == 0:
+		panic("typedqueue: Runner.ProcessBatch requires BatchSize")
+	case r.BatchSize < 0:
+		panic("typedqueue: negative Runner.BatchSize")
+	case r.Workers < 0:
+		panic("typedqueue: negative Runner.Workers")
+	case r.MaxAttempts < 0:
+		panic("typedqueue: negative Runner.MaxAttempts")
+	case r.RateLimit != nil && !grantsTokens(r.RateLimit):
+		panic("typedqueue: Runner.RateLimit never grants a token")
+	case slices.Contains(r.Informers, nil):
+		panic("typedqueue: nil informer in Runner.Informers")
+	}
+	r.Queue.checkConfig()
+}
+
+func (r *Runner[T]) logger() *slog.Logger {
+	return cmp.Or(r.Logger, slog.Default())
+}
+
+var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
+
+// A pool is the state of one call to Run or RunUntilIdle.
+type pool[T comparable] struct {
+	Runner[T] // a copy, with defaults filled in
+
+	untilIdle bool
+	discarded *Heap[T, Failure[T]] // see assignment; nil unless untilIdle
+
+	// ctx is done when the caller cancels the run or the pool aborts it.
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	// errTimeout is the cause of a call's context after Timeout. It is unique
+	// to the pool, which may itself be running in a call of another pool.
+	errTimeout error
+
+	// tokenWaiter is a semaphore, held by the one worker that is next to take a
+	// token from RateLimit.
+	tokenWaiter chan struct{}
+
+	// These describe how the run ended. They may be read once run has returned.
+	endedIdle     bool
+	endedUnsynced bool
+	abortErr      error
+	abortOnce     sync.Once
+}
+
+func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
+	checkContext(ctx)
+	r.checkConfig()
+
+	p := &pool[T]{
+		Runner:      *r,
+		errTimeout:  fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
+		tokenWaiter: make(chan struct{}, 1),
+	}
+	p.ctx, p.cancel = context.WithCancelCause(ctx)
+	p.Workers = max(p.Workers, 1)
+	if p.Process != nil {
+		p.BatchSize = 1
+	}
+	return p
+}
+
+// run runs the informers and workers, and returns when all have stopped.
+func (p *pool[T]) run() {
+	// A run winds down in three steps, each with its own context: the workers
+	// stop dequeuing, the calls in flight are canceled, and finally the
+	// background tasks stop, which those calls may have depended on.
+	dequeueCtx, stopDequeuing := context.WithCancel(p.ctx)
+	callCtx, cancelCalls := context.WithCancelCause(context.WithoutCancel(p.ctx))
+	backgroundCtx, stopBackground := context.WithCancel(context.WithoutCancel(p.ctx))
+
+	var background sync.WaitGroup
+	resume := func() {}
+	if len(p.Informers) > 0 {
+		resume = p.Queue.pauseIndefinitely()
+	}
+	defer resume()
+	for _, informer := range p.Informers {
+		background.Go(func() {
+			p.supervise(backgroundCtx, func() error { return runInformer(backgroundCtx, informer) })
+		})
+	}
+	background.Go(func() {
+		p.supervise(backgroundCtx, func() error { return p.resumeWhenSynced(backgroundCtx, resume) })
+	})
+	background.Go(func() {
+		p.waitGracePeriod(backgroundCtx)
+		cancelCalls(context.Cause(p.ctx))
+	})
+	background.Go(func() {
+		p.endedIdle = p.Queue.stopWhenFinished(dequeueCtx, p.untilIdle, stopDequeuing)
+	})
+
+	var workers sync.WaitGroup
+	for range p.Workers {
+		workers.Go(newWorker(dequeueCtx, callCtx, p).run)
+	}
+	workers.Wait()
+
+	p.endedUnsynced = p.Queue.pausedIndefinitely()
+	stopDequeuing()
+	stopBackground()
+	background.Wait()
+}
+
+// abort ends the run because of err. Only the first call has an effect.
+func (p *pool[T]) abort(err error) {
+	p.abortOnce.Do(func() {
+		p.abortErr = err
+		p.cancel(err)
+		p.logger().ErrorContext(p.ctx, "typedqueue: run aborted", "err", err)
+	})
+}
+
+// supervise calls task and aborts the run if it fails, other than because ctx
+// was canceled.
+func (p *pool[T]) supervise(ctx context.Context, task func() error) {
+	err := errGoexit // unless task returns or panics
+	defer func() {
+		stopped := ctx.Err() != nil && errors.Is(err, context.Canceled)
+		if err != nil && !stopped {
+			p.abort(err)
+		}
+	}()
+	if panicErr := catchPanic(func() { err = task() }); panicErr != nil {
+		err = panicErr
+	}
+}
+
+// runInformer runs informer, which is not supposed to stop before ctx is done.
+func runInformer(ctx context.Context, informer Runnable) error {
+	err := informer.Run(ctx)
+	if err == nil && ctx.Err() == nil {
+		return errInformerStopped
+	}
+	return err
+}
+
+// resumeWhenSynced calls resume once all of p.Informers have synced.
+func (p *pool[T]) resumeWhenSynced(ctx context.Context, resume func()) error {
+	for _, informer := range p.Informers {
+		if err := informer.WaitSynced(ctx); err != nil {
+			return err
+		}
+	}
+	resume()
+
+	// An informer that feeds the queue but was never started would otherwise
+	// stall the program without a trace.
+	if sleep(ctx, slowThreshold) && p.Queue.pausedIndefinitely() {
+		p.logger().WarnContext(ctx, "typedqueue: still waiting for an informer that is not in Runner.Informers")
+	}
+	return nil
+}
+
+// waitGracePeriod blocks until GracePeriod after the run is canceled, or until
+// ctx is done.
+func (p *pool[T]) waitGracePeriod(ctx context.Context) {
+	select {
+	case <-p.ctx.Done():
+		sleep(ctx, p.GracePeriod)
+	case <-ctx.Done():
+	}
+}
+
+// incompleteError returns the result of RunUntilIdle.
+func (p *pool[T]) incompleteError() error {
+	e := &IncompleteError[T]{Cause: p.abortErr}
+	for p.discarded.Len() > 0 {
+		_, failure, _ := p.discarded.Pop()
+		e.Failed = append(e.Failed, failure)
+	}
+
+	// Items that were added after the queue became idle belong to the next run.
+	if !p.endedIdle {
+		e.Remaining = p.Queue.remaining()
+
+		// Before the initial sync, an empty queue does not mean there is no work.
+		if len(e.Remaining) > 0 || p.endedUnsynced {
+			e.Cause = cmp.Or(p.abortErr, context.Cause(p.ctx), ErrShutDown)
+		}
+	}
+
+	if len(e.Failed) == 0 && e.Cause == nil {
+		return nil
+	}
+	return e
+}
