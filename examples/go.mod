@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	example.com/typedqueue v0.0.0
-	example.com/typedqueue/etcd v0.0.0
-	example.com/typedqueue/page v0.0.0
+	example.com/typedqueue/contrib/etcd v0.0.0
+	example.com/typedqueue/contrib/debugpage v0.0.0
 	github.com/chromedp/cdproto v0.159.0
 	github.com/chromedp/chromedp v0.23.0
 	github.com/fsnotify/fsnotify v1.10.1
@@ -76,6 +76,6 @@ require (
 
 replace example.com/typedqueue => ../
 
-replace example.com/typedqueue/page => ../page
+replace example.com/typedqueue/contrib/debugpage => ../contrib/debugpage
 
-replace example.com/typedqueue/etcd => ../etcd
+replace example.com/typedqueue/contrib/etcd => ../contrib/etcd

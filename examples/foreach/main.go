@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"example.com/typedqueue"
-	"example.com/typedqueue/page"
+	"example.com/typedqueue/contrib/debugpage"
 )
 
 func main() {
