@@ -179,15 +179,15 @@ func (p *Page) describe(o *observation, q query, f *filter, contents func() cont
 	d := queue{
 		Name: o.name, ShutDown: o.shutDown, Paused: o.now.Paused, Stuck: p.isStuck(o),
 		Oldest: o.now.oldest(), Unfinished: seconds(o.now.UnfinishedWork),
-		Ready: o.now.Ready, Processing: o.now.Processing, Waiting: o.now.Waiting, Failing: o.now.Failing,
+		Ready: o.now.Ready, Processing: o.now.Processing, Waiting: o.now.Scheduled + o.now.Delayed, Failing: o.now.Failing,
 		Adds:       count(adds),
-		Merged:     count(func(s sample) uint64 { return s.Merged }),
+		Merged:     count(func(s sample) uint64 { return s.Deduplicated }),
 		Dones:      count(dones),
 		Succeeded:  count(func(s sample) uint64 { return s.Succeeded }),
 		Retries:    count(func(s sample) uint64 { return s.Retries }),
-		GivenUp:    count(func(s sample) uint64 { return s.GivenUp }),
-		Dropped:    count(func(s sample) uint64 { return s.Dropped }),
-		StrayDones: count(func(s sample) uint64 { return s.StrayDones }),
+		GivenUp:    count(func(s sample) uint64 { return s.Discarded }),
+		Dropped:    count(func(s sample) uint64 { return s.Rejected }),
+		StrayDones: count(func(s sample) uint64 { return s.UnmatchedDones }),
 		RateOver:   seconds(over),
 	}
 	if q.Queue != "" || q.Key != "" {
@@ -204,7 +204,7 @@ func (p *Page) describe(o *observation, q query, f *filter, contents func() cont
 
 func ready(s sample) float64 { return float64(s.Ready) }
 func adds(s sample) uint64   { return s.Adds }
-func dones(s sample) uint64  { return s.Dones }
+func dones(s sample) uint64  { return s.Completed }
 
 func (o *observation) charts() *charts {
 	added, done := o.rates(adds), o.rates(dones)
@@ -213,7 +213,7 @@ func (o *observation) charts() *charts {
 		Oldest:     draw(o.columns(func(s sample) float64 { return s.LongestProcessing.Seconds() })),
 		Processing: draw(o.columns(func(s sample) float64 { return float64(s.Processing) })),
 		Ready:      draw(o.columns(ready)),
-		Waiting:    draw(o.columns(func(s sample) float64 { return float64(s.Waiting) })),
+		Waiting:    draw(o.columns(func(s sample) float64 { return float64(s.Scheduled + s.Delayed) })),
 		Failing:    draw(o.columns(func(s sample) float64 { return float64(s.Failing) })),
 		Adds:       drawTo(added, top),
 		Dones:      drawTo(done, top),
@@ -223,7 +223,7 @@ func (o *observation) charts() *charts {
 func (o *observation) history() []point {
 	all := make([]point, len(o.samples))
 	for i, s := range o.samples {
-		all[i] = point{seconds(max(0, o.now.at-s.at)), s.oldest(), s.Ready, s.Processing, s.Waiting, s.Failing, s.Adds, s.Dones}
+		all[i] = point{seconds(max(0, o.now.at-s.at)), s.oldest(), s.Ready, s.Processing, s.Scheduled + s.Delayed, s.Failing, s.Adds, s.Completed}
 	}
 	return all
 }
