@@ -1,15 +1,37 @@
 name: CI
+
 on: [push, pull_request]
+
 permissions:
   contents: read
+
 jobs:
-  test:
+  all-modules:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the API check compares with an earlier commit
       - uses: actions/setup-go@v5
         with:
           go-version: stable
           cache-dependency-path: '**/go.sum'
       - run: .ci/run
+
+  portability:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {os: ubuntu-latest, go: '1.25'}
+          - {os: macos-latest, go: stable}
+          - {os: windows-latest, go: stable}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: ${{ matrix.go }}
+      - run: go test ./...
