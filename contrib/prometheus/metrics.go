@@ -1,81 +1,104 @@
 package prometheus
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"example.com/typedqueue"
 )
 
-// metric is a metric that every queue has.
-type metric struct {
-	name string
-	help string
+// nameLabel is the label that holds the name of the queue.
+const nameLabel = "name"
 
-	// Either histogram is set, or kind and value.
-	histogram func(*entry) prometheus.Histogram
-	kind      prometheus.ValueType
-	value     func(typedqueue.Stats) float64
+// A sample is the current value of one of a queue's gauges or counters.
+type sample struct {
+	name      string
+	help      string
+	valueType prometheus.ValueType
+	value     float64
 }
 
-func gauge(name, help string, value func(typedqueue.Stats) float64) metric {
-	return metric{name: "workqueue_" + name, help: help, kind: prometheus.GaugeValue, value: value}
-}
+// samples converts s to gauges and counters.
+func samples(s typedqueue.Stats) []sample {
+	paused := 0
+	if s.Paused {
+		paused = 1
+	}
 
-func counter(name, help string, value func(typedqueue.Stats) uint64) metric {
-	return metric{
-		name: "workqueue_" + name + "_total", help: help, kind: prometheus.CounterValue,
-		value: func(s typedqueue.Stats) float64 { return float64(value(s)) },
+	return []sample{
+		gauge("workqueue_depth", s.Ready,
+			"Items waiting for a worker."),
+		gauge("workqueue_processing", s.Processing,
+			"Items with an attempt in flight."),
+		gauge("workqueue_scheduled", s.Scheduled,
+			"Pending AddAfter and RequeueAfter additions."),
+		gauge("workqueue_delayed", s.Delayed,
+			"Items held back by backoff, RetryAfter, Debounce or MinInterval."),
+		gauge("workqueue_failing", s.Failing,
+			"Items with a nonzero failure count."),
+		gauge("workqueue_paused", paused,
+			"1 if delivery is suspended, 0 otherwise."),
+		gauge("workqueue_longest_running_processor_seconds", s.LongestProcessing.Seconds(),
+			"Age of the oldest attempt in flight."),
+		gauge("workqueue_unfinished_work_seconds", s.UnfinishedWork.Seconds(),
+			"Sum of the ages of the attempts in flight."),
+
+		counter("workqueue_adds_total", s.Adds,
+			"Additions, including retries, that were not deduplicated or rejected."),
+		counter("workqueue_deduplicated_total", s.Deduplicated,
+			"Additions that caused no further attempt."),
+		counter("workqueue_rejected_total", s.Rejected,
+			"Additions that a shutdown prevented."),
+		counter("workqueue_completed_total", s.Completed,
+			"Attempts that have ended, whatever their result."),
+		counter("workqueue_succeeded_total", s.Succeeded,
+			"Attempts that a Runner or Pop saw succeed."),
+		counter("workqueue_retries_total", s.Retries,
+			"Failures that led to a retry."),
+		counter("workqueue_postponed_total", s.Postponed,
+			"Attempts that returned RetryAfter."),
+		counter("workqueue_discarded_total", s.Discarded,
+			"Failures that were Terminal or reached MaxAttempts."),
+		counter("workqueue_unmatched_dones_total", s.UnmatchedDones,
+			"Calls to Done that had no matching Get."),
 	}
 }
 
-// sharedMetrics are those that client-go has too.
-var sharedMetrics = []metric{
-	gauge("depth", "Items that are ready.",
-		func(s typedqueue.Stats) float64 { return float64(s.Ready) }),
-	counter("adds", "Additions, retries included, that were neither merged nor dropped.",
-		func(s typedqueue.Stats) uint64 { return s.Adds }),
-	{
-		name:      "workqueue_queue_duration_seconds",
-		help:      "How long items were ready before they were handed out.",
-		histogram: func(e *entry) prometheus.Histogram { return e.waited },
-	}, {
-		name:      "workqueue_work_duration_seconds",
-		help:      "How long items were processed.",
-		histogram: func(e *entry) prometheus.Histogram { return e.worked },
-	},
-	gauge("unfinished_work_seconds", "How long the items that are being processed have taken so far, in total.",
-		func(s typedqueue.Stats) float64 { return s.UnfinishedWork.Seconds() }),
-	gauge("longest_running_processor_seconds", "How long the oldest item that is being processed has taken so far.",
-		func(s typedqueue.Stats) float64 { return s.LongestProcessing.Seconds() }),
-	counter("retries", "Failures after which a retry was scheduled.",
-		func(s typedqueue.Stats) uint64 { return s.Retries }),
+func gauge[N int | float64](name string, value N, help string) sample {
+	return sample{name: name, help: help, valueType: prometheus.GaugeValue, value: float64(value)}
 }
 
-// ownMetrics are those that only typedqueue has.
-var ownMetrics = []metric{
-	gauge("failing", "Items that have failed, and have neither succeeded nor been given up since.",
-		func(s typedqueue.Stats) float64 { return float64(s.Failing) }),
-	counter("given_up", "Items that Run has given up.",
-		func(s typedqueue.Stats) uint64 { return s.GivenUp }),
-	counter("succeeded", "Items that Run has processed successfully.",
-		func(s typedqueue.Stats) uint64 { return s.Succeeded }),
-	counter("done", "Items that have been processed, successfully or not.",
-		func(s typedqueue.Stats) uint64 { return s.Dones }),
-	gauge("paused", "1 while the queue is paused and hands out nothing, 0 otherwise.",
-		func(s typedqueue.Stats) float64 {
-			if s.Paused {
-				return 1
-			}
-			return 0
-		}),
-	gauge("processing", "Items that have been handed out and are not done.",
-		func(s typedqueue.Stats) float64 { return float64(s.Processing) }),
-	gauge("waiting", "Items that are due later.",
-		func(s typedqueue.Stats) float64 { return float64(s.Waiting) }),
-	counter("merged", "Additions that were merged with an earlier one.",
-		func(s typedqueue.Stats) uint64 { return s.Merged }),
-	counter("dropped", "Additions that were dropped because the queue was shut down.",
-		func(s typedqueue.Stats) uint64 { return s.Dropped }),
-	counter("stray_done", "Calls of Done for items that were not processing, which is a bug in the program.",
-		func(s typedqueue.Stats) uint64 { return s.StrayDones }),
+func counter(name string, value uint64, help string) sample {
+	return sample{name: name, help: help, valueType: prometheus.CounterValue, value: float64(value)}
+}
+
+func (s sample) desc() *prometheus.Desc {
+	return prometheus.NewDesc(s.name, s.help, []string{nameLabel}, nil)
+}
+
+// metric returns s as a metric of the named queue. A counter also carries the
+// time at which it was created.
+func (s sample) metric(queueName string, created time.Time) prometheus.Metric {
+	if s.valueType == prometheus.CounterValue {
+		return prometheus.MustNewConstMetricWithCreatedTimestamp(
+			s.desc(), s.valueType, s.value, created, queueName)
+	}
+	return prometheus.MustNewConstMetric(s.desc(), s.valueType, s.value, queueName)
+}
+
+// newDurationHistogram returns a histogram with both classic and native
+// buckets. They match controller-runtime's, so that queries can aggregate the
+// queues of both libraries.
+func newDurationHistogram(name, help string) *prometheus.HistogramVec {
+	opts := prometheus.HistogramOpts{
+		Name:    name,
+		Help:    help,
+		Buckets: prometheus.ExponentialBuckets(10e-9, 10, 12), // 10 ns to 1,000 s
+
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	}
+	return prometheus.NewHistogramVec(opts, []string{nameLabel})
 }

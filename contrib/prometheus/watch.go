@@ -1,14 +1,26 @@
-// Package prometheus exports the metrics of work queues to Prometheus. They have the names that
-// client-go's work queues use, so dashboards and alerts made for those keep working.
+// Package prometheus exports the metrics of typedqueue's queues to Prometheus.
+// It is usually imported as queueprom:
 //
 //	var q typedqueue.RateLimitingQueue[string]
-//	err := queueprom.Watch(prometheus.DefaultRegisterer, "orders", &q.Queue) // before q is used
+//	err := queueprom.Watch(prometheus.DefaultRegisterer, "orders", &q.Queue)
+//
+// Metrics that client-go also has keep their names, such as workqueue_depth, so
+// existing dashboards and alerts continue to work. The README lists them all.
+//
+// # Sharing a registry with Kubernetes
+//
+// A registry accepts only one definition of each metric, and controller-runtime
+// and component-base have their own workqueue metrics. To register beside them,
+// add a prefix:
+//
+//	registry := prometheus.WrapRegistererWithPrefix("typedqueue_", metrics.Registry)
+//	err := queueprom.Watch(registry, "orders", &q.Queue)
+//
+// The README has the relabeling rule that removes the prefix on ingestion.
 package prometheus
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 	"unicode/utf8"
 	"weak"
@@ -18,61 +30,47 @@ import (
 	"example.com/typedqueue"
 )
 
-// Watch exports the metrics of q to registry, with the label name. It sets q.OnGet and q.OnDone, which
-// go on calling the functions that were there, so it must be called before q is used. To watch a
-// RateLimitingQueue r, pass &r.Queue.
+// Watch exports the metrics of q to registry, labeled with the given name. For
+// a DelayingQueue or RateLimitingQueue, pass its embedded Queue.
 //
-// The registry may have the metrics of client-go's queues too, from component-base or controller-runtime,
-// registered before or after. Watch then uses their help texts and labels. If it finds a queue called name
-// there, it takes q for the same, and adds only the metrics that client-go does not have. Queues that are made
-// later must have other names.
+// Watch wraps q.OnGet and q.OnDone, so it must be called after setting those
+// fields and before using q.
 //
-// Watch returns an error if name is empty or not valid UTF-8, or belongs to another queue. A name is free
-// again once its queue has been shut down or garbage-collected, which Watch does not prevent. The counters
-// then start at 0. Watch panics if registry or q is nil.
+// Watch does not keep q alive. The metrics remain until q is garbage collected,
+// or until it has been shut down and another queue takes its name.
+//
+// Watch returns an error, and leaves q unchanged, if name is empty, is not
+// valid UTF-8 or is in use, or if registry has conflicting metrics. It panics
+// if registry or q is nil.
 func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqueue.Queue[T]) error {
-	e := &entry{waited: histogram(), worked: histogram()}
-	if err := watch(registry, name, q, e); err != nil {
+	c, err := register(registry, name, q)
+	if err != nil {
 		return err
 	}
-	q.OnGet, q.OnDone = observe(e.waited, q.OnGet), observe(e.worked, q.OnDone)
+	q.OnGet = observing(c.queueDuration.WithLabelValues(name), q.OnGet)
+	q.OnDone = observing(c.workDuration.WithLabelValues(name), q.OnDone)
 	return nil
 }
 
-// histogram returns a new histogram with the same buckets as in controller-runtime. Its name and labels
-// come from the table of metrics.
-func histogram() prometheus.Histogram {
-	return prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name:                            "seconds",
-		Buckets:                         prometheus.ExponentialBuckets(10e-9, 10, 12),
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
-	})
+// WatchFIFO is like [Watch] for a [*typedqueue.FIFO] or [*typedqueue.DeltaFIFO],
+// which may already be in use. These queues do not measure time, so they have
+// no histograms and report the age of their attempts as zero.
+func WatchFIFO[Q any, P queuePointer[Q]](registry prometheus.Registerer, name string, q P) error {
+	_, err := register(registry, name, q)
+	return err
 }
 
-// observe returns a function that adds a duration to h and then calls next, if there is one.
-func observe[T any](h prometheus.Histogram, next func(T, time.Duration)) func(T, time.Duration) {
-	return func(item T, d time.Duration) {
-		h.Observe(d.Seconds())
-		if next != nil {
-			next(item, d)
-		}
-	}
+// A queuePointer is a queue whose type is *Q. A weak reference cannot be made
+// from an interface value, only from a pointer of known type.
+type queuePointer[Q any] interface {
+	*Q
+	queue
 }
 
-// WatchFIFO is Watch for a FIFO or DeltaFIFO, which may be in use already. They have no histograms,
-// and their metrics of unfinished work, failures and successes are 0.
-func WatchFIFO[T any, Q interface {
-	*T
-	Stats() typedqueue.Stats
-	ShuttingDown() bool
-}](registry prometheus.Registerer, name string, q Q) error {
-	return watch(registry, name, (*T)(q), new(entry))
-}
-
-// watch adds e to the collector of registry, as the entry of q, which is a queue.
-func watch[T any](registry prometheus.Registerer, name string, q *T, e *entry) error {
+// register adds q to the collector of registry and returns that collector.
+func register[Q any, P queuePointer[Q]](
+	registry prometheus.Registerer, name string, q P,
+) (*collector, error) {
 	if registry == nil {
 		panic("typedqueue: nil registry")
 	}
@@ -80,44 +78,32 @@ func watch[T any](registry prometheus.Registerer, name string, q *T, e *entry) e
 		panic("typedqueue: nil queue")
 	}
 	if name == "" || !utf8.ValidString(name) {
-		return fmt.Errorf("typedqueue: queue name %q is empty or not valid UTF-8", name)
+		return nil, fmt.Errorf("typedqueue: queue name %q is empty or not valid UTF-8", name)
 	}
-	c, err := collectorOf(registry)
-	if err != nil {
-		return fmt.Errorf("typedqueue: %w", err)
-	}
-	if old := c.find(name); old != nil { // its metrics are not somebody else's
-		e.reported = old.reported
-	} else {
-		e.reported = reported(registry, name)
-	}
-	weakly := weak.Make(q)
-	e.name, e.created = name, time.Now()
-	e.queue = func() queue {
-		if q := weakly.Value(); q != nil {
-			return any(q).(queue)
-		}
-		return nil
-	}
-	return c.add(e)
-}
 
-// collectorOf returns the collector of registry, which it registers if there is none.
-func collectorOf(registry prometheus.Registerer) (*collector, error) {
-	c := &collector{metrics: ownMetrics}
-	described, ok := registry.(prometheus.Collector)
-	if !ok { // it is wrapped, and cannot be asked what it has: let Register compare all descriptions
-		c.metrics = slices.Concat(ownMetrics, sharedMetrics)
-	}
-	if err := registry.Register(c); err != nil {
-		var already prometheus.AlreadyRegisteredError
-		if errors.As(err, &already) {
-			return already.ExistingCollector.(*collector), nil
-		}
+	c, err := collectorFor(registry)
+	if err != nil {
 		return nil, err
 	}
-	if !ok {
-		return c, nil
+
+	ref := weak.Make((*Q)(q))
+	get := func() (queue, bool) {
+		q := P(ref.Value())
+		return q, q != nil
 	}
-	return c, registry.Register(shared{c, described})
+	if err := c.add(name, watchedQueue{get: get, created: time.Now()}); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// observing returns a callback that records its duration in o and then calls
+// next, if next is non-nil.
+func observing[T any](o prometheus.Observer, next func(T, time.Duration)) func(T, time.Duration) {
+	return func(item T, d time.Duration) {
+		o.Observe(d.Seconds())
+		if next != nil {
+			next(item, d)
+		}
+	}
 }
