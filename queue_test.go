@@ -1,0 +1,566 @@
+package typedqueue
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestQueueDeliversInOrderOfAddition(t *testing.T) {
+	var q Queue[string]
+	q.Add("c")
+	q.AddAll("a", "b")
+	checkDeliveryOrder(t, &q, "c", "a", "b")
+}
+
+func TestQueueCollapsesDuplicates(t *testing.T) {
+	var q Queue[string]
+	q.AddAll("a", "b", "a")
+	q.Add("a")
+	checkDeliveryOrder(t, &q, "a", "b")
+}
+
+func TestQueueHoldsItemUntilDone(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "a")
+	addAndGet(t, &q, "b")
+	checkProcessingItems(t, &q, "a", "b")
+
+	q.Done("a")
+	checkProcessingItems(t, &q, "b")
+	checkNoDelivery(t, &q)
+}
+
+func TestAddDuringAttemptTakesEffectAtDone(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "a")
+	q.Add("a")
+	checkNoDelivery(t, &q)
+
+	q.Add("b")
+	q.Done("a")
+	checkDeliveryOrder(t, &q, "b", "a")
+}
+
+func TestUnmatchedDoneIsOnlyCounted(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "processing")
+	addAndGet(t, &q, "requeued")
+	q.AddAll("requeued", "ready")
+	q.Done("requeued")
+
+	q.Done("requeued")
+	q.Done("ready")
+	q.Done("unknown")
+
+	checkEqual(t, "UnmatchedDones", q.Stats().UnmatchedDones, 3)
+	checkProcessingItems(t, &q, "processing")
+	checkDeliveryOrder(t, &q, "ready", "requeued")
+}
+
+func TestEveryGetMethodStartsAnAttempt(t *testing.T) {
+	var q Queue[string]
+	q.AddWithPriority("a", 7)
+	q.AddAll("b", "c", "d", "e")
+
+	if item, priority, shutdown := q.GetWithPriority(); item != "a" || priority != 7 || shutdown {
+		t.Errorf(`GetWithPriority() = %q, %d, %t, want "a", 7, false`, item, priority, shutdown)
+	}
+	if item, shutdown := q.Get(); item != "b" || shutdown {
+		t.Errorf(`Get() = %q, %t, want "b", false`, item, shutdown)
+	}
+	if item, err := q.GetContext(t.Context()); item != "c" || err != nil {
+		t.Errorf(`GetContext() = %q, %v, want "c", nil`, item, err)
+	}
+	if item, ok := q.TryGet(); item != "d" || !ok {
+		t.Errorf(`TryGet() = %q, %t, want "d", true`, item, ok)
+	}
+	for item := range q.Consume(t.Context()) {
+		checkEqual(t, "consumed item", item, "e")
+		checkProcessingItems(t, &q, "a", "b", "c", "d", "e")
+		break
+	}
+	checkNoDelivery(t, &q)
+}
+
+func TestGetContextTakesNoItemOnceCanceled(t *testing.T) {
+	var q Queue[string]
+	q.Add("a")
+	if item, err := q.GetContext(canceledContext()); item != "" || err != context.Canceled {
+		t.Errorf(`GetContext() = %q, %v, want "", %v`, item, err, context.Canceled)
+	}
+	checkDeliveryOrder(t, &q, "a")
+}
+
+func TestConsumeAlwaysCallsDone(t *testing.T) {
+	tests := []struct {
+		name      string
+		body      func()
+		breaks    bool
+		wantPanic any
+		wantReady []string
+	}{
+		{name: "shutdown", body: func() {}},
+		{name: "break", body: func() {}, breaks: true, wantReady: []string{"b"}},
+		{name: "panic", body: func() { panic("bug") }, wantPanic: "bug", wantReady: []string{"b"}},
+		{name: "Goexit", body: runtime.Goexit, wantReady: []string{"b"}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			var q Queue[string]
+			q.AddAll("a", "b")
+			q.ShutDown()
+
+			gotPanic := panicValue(func() {
+				for range q.Consume(t.Context()) {
+					tt.body()
+					if tt.breaks {
+						break
+					}
+				}
+			})
+
+			checkEqual(t, "panic value", gotPanic, tt.wantPanic)
+			checkEqual(t, "Processing", q.Stats().Processing, 0)
+			checkDeliveryOrder(t, &q, tt.wantReady...)
+		})
+	}
+}
+
+func TestConsumeStopsWhenContextIsCanceled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	var q Queue[string]
+	q.AddAll("a", "b")
+	for range q.Consume(ctx) {
+		cancel()
+	}
+	checkEqual(t, "Processing", q.Stats().Processing, 0)
+	checkDeliveryOrder(t, &q, "b")
+}
+
+func TestCancelForgetsPositionAndPriority(t *testing.T) {
+	var q Queue[string]
+	q.AddWithPriority("a", 5)
+	q.AddAll("b", "c", "d")
+	q.Cancel("a")
+	q.Cancel("c")
+	checkEqual(t, "Len", q.Len(), 2)
+
+	q.AddAll("a", "c")
+	checkDeliveryOrder(t, &q, "b", "d", "a", "c")
+}
+
+func TestCancelDuringAttemptUndoesEarlierAdd(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "a")
+	q.Add("a")
+	q.Cancel("a")
+	checkProcessingItems(t, &q, "a")
+
+	q.Done("a")
+	checkNoDelivery(t, &q)
+}
+
+func TestCanceledAttemptStillBlocksRedelivery(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "a")
+	q.Cancel("a")
+	q.Add("a")
+	checkNoDelivery(t, &q)
+
+	q.Done("a")
+	checkDeliveryOrder(t, &q, "a")
+}
+
+func TestCancelReportsWhetherThereWasWork(t *testing.T) {
+	var q DelayingQueue[string]
+	checkEqual(t, "Cancel of an unknown item", q.Cancel("a"), false)
+
+	q.Add("a")
+	checkEqual(t, "Cancel of a ready item", q.Cancel("a"), true)
+	checkEqual(t, "Cancel of a canceled item", q.Cancel("a"), false)
+
+	q.AddAfter("a", time.Hour)
+	checkEqual(t, "Cancel of a scheduled item", q.Cancel("a"), true)
+
+	q.Debounce("a", time.Hour, 0)
+	checkEqual(t, "Cancel of a delayed item", q.Cancel("a"), true)
+
+	addAndGet(t, &q, "a")
+	checkEqual(t, "Cancel of an attempt", q.Cancel("a"), true)
+	checkEqual(t, "Cancel of a canceled attempt", q.Cancel("a"), false)
+
+	q.Add("a")
+	checkEqual(t, "Cancel of an Add during a canceled attempt", q.Cancel("a"), true)
+
+	q.Done("a")
+	checkEqual(t, "Cancel after Done", q.Cancel("a"), false)
+
+	q.Add("a")
+	q.ShutDown()
+	checkEqual(t, "Cancel of a ready item after ShutDown", q.Cancel("a"), true)
+}
+
+func TestMinIntervalSpacesDeliveries(t *testing.T) {
+	tests := []struct {
+		name          string
+		addAt, doneAt time.Duration // the first delivery is at time zero
+		wantAt        time.Duration
+	}{
+		{name: "added soon after Done", addAt: time.Second, wantAt: time.Minute},
+		{name: "added long after Done", addAt: time.Hour, wantAt: time.Hour},
+		{name: "added during a short attempt", doneAt: time.Second, wantAt: time.Minute},
+		{name: "added during a long attempt", doneAt: time.Hour, wantAt: time.Hour},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			q := Queue[string]{MinInterval: time.Minute}
+			addAndGet(t, &q, "a")
+			time.AfterFunc(tt.addAt, func() { q.Add("a") })
+			time.AfterFunc(tt.doneAt, func() { q.Done("a") })
+
+			advanceTime(max(tt.addAt, tt.doneAt))
+			checkTimeline(t, &q, dequeued{Item: "a", At: tt.wantAt})
+
+			q.Add("a")
+			checkTimeline(t, &q, dequeued{Item: "a", At: tt.wantAt + time.Minute})
+		})
+	}
+}
+
+func TestMinIntervalAppliesToEveryAddMethod(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			q.MinInterval = time.Minute
+			addAndGet(t, &q, "a")
+			q.Done("a")
+
+			add(&q, "a")
+			checkTimeline(t, &q, dequeued{Item: "a", At: time.Minute})
+		})
+	}
+}
+
+func TestMinIntervalIsLowerBoundPerItem(t *testing.T) {
+	// afterAttempt returns a queue that has just delivered "a".
+	afterAttempt := func(t *testing.T, minInterval time.Duration) *DelayingQueue[string] {
+		q := new(DelayingQueue[string])
+		q.MinInterval = minInterval
+		addAndGet(t, q, "a")
+		q.Done("a")
+		return q
+	}
+
+	runInBubble(t, "other items do not wait", func(t *testing.T) {
+		q := afterAttempt(t, time.Minute)
+		q.Add("b")
+		checkTimeline(t, q, dequeued{Item: "b", At: 0})
+	})
+	runInBubble(t, "a longer delay wins", func(t *testing.T) {
+		q := afterAttempt(t, time.Minute)
+		q.AddAfter("a", time.Hour)
+		checkTimeline(t, q, dequeued{Item: "a", At: time.Hour})
+	})
+	runInBubble(t, "Cancel does not end it", func(t *testing.T) {
+		q := afterAttempt(t, time.Minute)
+		q.Add("a")
+		q.Cancel("a")
+		q.Add("a")
+		checkTimeline(t, q, dequeued{Item: "a", At: time.Minute})
+	})
+	runInBubble(t, "the highest priority is kept", func(t *testing.T) {
+		q := afterAttempt(t, time.Minute)
+		q.AddWithPriority("a", 5)
+		q.Add("a")
+		checkTimeline(t, q, dequeued{Item: "a", At: time.Minute, Priority: 5})
+	})
+	runInBubble(t, "negative means none", func(t *testing.T) {
+		q := afterAttempt(t, math.MinInt64)
+		q.Add("a")
+		checkTimeline(t, q, dequeued{Item: "a", At: 0})
+	})
+}
+
+func TestOnGetAndOnDoneObserveEachAttempt(t *testing.T) {
+	type call struct {
+		Hook       string
+		Item       string
+		Duration   time.Duration
+		Processing int
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		var calls []call
+		record := func(hook string) func(string, time.Duration) {
+			return func(item string, d time.Duration) {
+				n := q.Stats().Processing // would deadlock if the queue were locked
+				calls = append(calls, call{Hook: hook, Item: item, Duration: d, Processing: n})
+			}
+		}
+		q.OnGet = record("OnGet")
+		q.OnDone = record("OnDone")
+
+		q.Add("a")
+		time.Sleep(time.Second)
+		q.AddWithPriority("a", 1) // does not restart the wait
+		time.Sleep(time.Second)
+		q.Get()
+
+		q.Add("a") // the wait starts at Done
+		time.Sleep(time.Minute)
+		q.Done("unknown")
+		q.Done("a")
+
+		q.Add("b")
+		time.Sleep(time.Hour)
+		q.TryGet()
+		for range q.Consume(t.Context()) {
+			break
+		}
+
+		checkEqual(t, "calls", calls, []call{
+			{Hook: "OnGet", Item: "a", Duration: 2 * time.Second, Processing: 1},
+			{Hook: "OnDone", Item: "a", Duration: time.Minute, Processing: 0},
+			{Hook: "OnGet", Item: "a", Duration: time.Hour, Processing: 1},
+			{Hook: "OnGet", Item: "b", Duration: time.Hour, Processing: 2},
+			{Hook: "OnDone", Item: "b", Duration: 0, Processing: 1},
+		})
+	})
+}
+
+func TestOnGetAndOnDoneEachImplyTrackTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got []time.Duration
+		record := func(_ string, d time.Duration) { got = append(got, d) }
+
+		for _, q := range []*Queue[string]{{OnGet: record}, {OnDone: record}} {
+			q.Add("a")
+			time.Sleep(time.Second)
+			q.Get()
+			time.Sleep(time.Minute)
+			q.Done("a")
+		}
+		checkEqual(t, "durations", got, []time.Duration{time.Second, time.Minute})
+	})
+}
+
+func TestItemsCompareLikeMapKeys(t *testing.T) {
+	type pair [2]any
+	negativeZero := math.Copysign(0, -1)
+	tests := []struct {
+		a, b    any
+		wantLen int
+	}{
+		{a: 0.0, b: negativeZero, wantLen: 1},
+		{a: pair{1, 0.0}, b: pair{1, negativeZero}, wantLen: 1},
+		{a: nil, b: nil, wantLen: 1},
+		{a: (*int)(nil), b: (*int)(nil), wantLen: 1},
+		{a: nil, b: (*int)(nil), wantLen: 2},
+		{a: 1, b: int64(1), wantLen: 2},
+		{a: pair{1, nil}, b: pair{nil, 1}, wantLen: 2},
+	}
+	for _, tt := range tests {
+		var q Queue[any]
+		q.AddAll(tt.a, tt.b)
+		if got := q.Len(); got != tt.wantLen {
+			t.Errorf("Len() after adding %#v and %#v = %d, want %d", tt.a, tt.b, got, tt.wantLen)
+		}
+	}
+}
+
+func TestQueueDistinguishesItemsWithEqualHashes(t *testing.T) {
+	// The runtime hashes the value in an interface but not its type, so all
+	// arrays of these elements collide.
+	zeros := [4]any{int(0), uint(0), int64(0), uint64(0)}
+	const combinations = 4 * 4 * 4 * 4
+
+	var q RateLimitingQueue[[4]any]
+	q.Limiter = fixedBackoff[[4]any](0)
+	for i := range combinations {
+		item := [4]any{zeros[i%4], zeros[i/4%4], zeros[i/16%4], zeros[i/64]}
+		q.AddRateLimited(item)
+		q.Add(item)
+		q.AddAfter(item, time.Hour)
+		checkEqual(t, "NumRequeues", q.NumRequeues(item), 1)
+	}
+	checkEqual(t, "Len", q.Len(), combinations)
+	checkEqual(t, "Scheduled", q.Stats().Scheduled, combinations)
+}
+
+func TestConcurrentWorkersNeitherShareNorMissItems(t *testing.T) {
+	const numItems, addsPerProducer = 8, 5000
+	var (
+		q         Queue[int]
+		inUse     [numItems]atomic.Bool
+		version   [numItems]atomic.Int64 // incremented before each Add
+		processed [numItems]atomic.Int64 // the version that the last attempt saw
+	)
+	produce := func() {
+		for i := range addsPerProducer {
+			item := rand.IntN(numItems)
+			version[item].Add(1)
+			q.AddWithPriority(item, i%3)
+			if s := q.Snapshot(); len(s.Ready)+len(s.Processing) > numItems {
+				t.Errorf("Snapshot() = %+v, want each item at most once", s)
+			}
+		}
+	}
+	process := func(item int) {
+		if inUse[item].Swap(true) {
+			t.Errorf("two workers are processing item %d", item)
+		}
+		processed[item].Store(version[item].Load())
+		runtime.Gosched()
+		inUse[item].Store(false)
+	}
+	work := func() {
+		for item := range q.Consume(t.Context()) {
+			process(item)
+		}
+	}
+	workWithCancellations := func() {
+		for {
+			ctx, cancel := context.WithCancel(t.Context())
+			go cancel()
+			item, err := q.GetContext(ctx)
+			if errors.Is(err, ErrShutDown) {
+				return
+			}
+			if err == nil {
+				process(item)
+				q.Done(item)
+			}
+		}
+	}
+
+	var producers, workers sync.WaitGroup
+	for range 3 {
+		workers.Go(work)
+		workers.Go(workWithCancellations)
+		producers.Go(produce)
+	}
+	producers.Wait()
+	q.ShutDownWithDrain()
+	workers.Wait()
+
+	for item := range numItems {
+		if got, want := processed[item].Load(), version[item].Load(); got != want {
+			t.Errorf("last attempt on item %d saw version %d, want %d", item, got, want)
+		}
+	}
+}
+
+// The helpers below are shared by the tests of all three work queues.
+
+// A stringQueue is a Queue, DelayingQueue or RateLimitingQueue of strings.
+type stringQueue interface {
+	Add(item string)
+	TryGet() (item string, ok bool)
+	GetWithPriority() (item string, priority int, shutdown bool)
+	Done(item string)
+	Stats() Stats
+	Snapshot() Snapshot[string]
+}
+
+// addMethods returns, by name, every way to add an item. All use priority 0
+// and, with the default backoff, make a new item ready within one second.
+func addMethods[T comparable]() map[string]func(*RateLimitingQueue[T], T) {
+	type queue = *RateLimitingQueue[T]
+	return map[string]func(queue, T){
+		"Add":                        func(q queue, x T) { q.Add(x) },
+		"AddAll":                     func(q queue, x T) { q.AddAll(x) },
+		"AddWithPriority":            func(q queue, x T) { q.AddWithPriority(x, 0) },
+		"AddAfter":                   func(q queue, x T) { q.AddAfter(x, time.Second) },
+		"AddAfter without delay":     func(q queue, x T) { q.AddAfter(x, 0) },
+		"AddAfterWithPriority":       func(q queue, x T) { q.AddAfterWithPriority(x, time.Second, 0) },
+		"Debounce":                   func(q queue, x T) { q.Debounce(x, time.Second, 0) },
+		"Debounce without delay":     func(q queue, x T) { q.Debounce(x, 0, 0) },
+		"AddRateLimited":             func(q queue, x T) { q.AddRateLimited(x) },
+		"AddRateLimitedWithPriority": func(q queue, x T) { q.AddRateLimitedWithPriority(x, 0) },
+	}
+}
+
+// mustGetItem starts an attempt on the next item, which must be want.
+func mustGetItem(t *testing.T, q stringQueue, want string) {
+	t.Helper()
+	if got, ok := q.TryGet(); got != want || !ok {
+		t.Fatalf("TryGet() = %q, %t, want %q, true", got, ok, want)
+	}
+}
+
+// addAndGet adds item and starts an attempt on it.
+func addAndGet(t *testing.T, q stringQueue, item string) {
+	t.Helper()
+	q.Add(item)
+	mustGetItem(t, q, item)
+}
+
+// completeNext waits for the next item, calls Done for it and returns it.
+func completeNext(q stringQueue) string {
+	item, _, _ := q.GetWithPriority()
+	q.Done(item)
+	return item
+}
+
+// checkNoDelivery reports an error if a worker could get an item now.
+func checkNoDelivery(t *testing.T, q stringQueue) {
+	t.Helper()
+	if item, ok := q.TryGet(); item != "" || ok {
+		t.Errorf(`TryGet() = %q, %t, want "", false`, item, ok)
+	}
+}
+
+// checkProcessingItems compares the attempts in flight, oldest first, with want.
+func checkProcessingItems(t *testing.T, q stringQueue, want ...string) {
+	t.Helper()
+	var got []string
+	for _, p := range q.Snapshot().Processing {
+		got = append(got, p.Item)
+	}
+	checkEqual(t, "processing items", got, want)
+}
+
+// checkDeliveryOrder processes the items that can be delivered now, one at a
+// time, and compares them with want.
+func checkDeliveryOrder(t *testing.T, q stringQueue, want ...string) {
+	t.Helper()
+	var got []string
+	for item, ok := q.TryGet(); ok; item, ok = q.TryGet() {
+		got = append(got, item)
+		q.Done(item)
+	}
+	checkEqual(t, "delivered items", got, want)
+}
+
+// dequeued describes one delivery of an item.
+type dequeued struct {
+	Item     string
+	At       time.Duration // since the start of the bubble
+	Priority int
+}
+
+// checkTimeline processes all ready, delayed and scheduled items as soon as
+// possible, and compares the deliveries with want. It must run in a bubble.
+func checkTimeline(t *testing.T, q stringQueue, want ...dequeued) {
+	t.Helper()
+	var got []dequeued
+	for s := q.Stats(); s.Ready+s.Delayed+s.Scheduled > 0; s = q.Stats() {
+		item, priority, shutdown := q.GetWithPriority()
+		if shutdown {
+			break
+		}
+		got = append(got, dequeued{Item: item, At: elapsed(), Priority: priority})
+		q.Done(item)
+	}
+	checkEqual(t, "deliveries", got, want)
+}

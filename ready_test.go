@@ -1,0 +1,296 @@
+package typedqueue
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/exp/stats"
+)
+
+// In these tests, items are paths and are grouped by directory.
+
+func TestGroupsAreServedRoundRobin(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddAll("a/1", "a/2", "a/3", "b/1", "c/1", "c/2")
+	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "a/2", "c/2", "a/3")
+}
+
+func TestAddingToGroupKeepsItsPosition(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddAll("a/1", "b/1", "c/1", "b/2")
+	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "b/2")
+}
+
+func TestPriorityComesBeforeRoundRobin(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddAll("a/1", "a/2", "b/1")
+	q.AddWithPriority("b/2", 1)
+	q.AddWithPriority("b/3", 1)
+	q.AddWithPriority("c/1", 1)
+	checkDeliveryOrder(t, &q, "b/2", "c/1", "b/3", "a/1", "b/1", "a/2")
+}
+
+func TestGroupLosesPriorityOfCanceledItem(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddWithPriority("a/low", -1)
+	q.AddWithPriority("a/high", 1)
+	q.Add("b/1")
+	q.Cancel("a/high")
+	checkDeliveryOrder(t, &q, "b/1", "a/low")
+}
+
+func TestChangeOvertakesLowPriorityBacklogOfManyGroups(t *testing.T) {
+	changes := map[string]string{
+		"new group":      "new/changed",
+		"existing group": "999/changed",
+		"existing item":  "999/resync",
+	}
+	for kind, item := range changes {
+		for name, add := range addMethods[string]() {
+			if kind == "existing item" && strings.HasPrefix(name, "Debounce") {
+				continue // see TestDebounceDoesNotRaisePriorityOfReadyItem
+			}
+			runInBubble(t, kind+"/"+name, func(t *testing.T) {
+				var q RateLimitingQueue[string]
+				q.GroupBy = path.Dir
+				for i := range 1000 {
+					q.AddWithPriority(fmt.Sprintf("%d/resync", i), -100)
+				}
+
+				add(&q, item)
+				advanceTime(time.Second)
+				mustGetItem(t, &q, item)
+			})
+		}
+	}
+}
+
+func TestLowPriorityDoesNotStarveInAnyGroup(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddAll("a/1", "a/2", "b/1")
+
+	want := map[string]int{"a/1": 16, "b/1": 32, "a/2": 48}
+	checkEqual(t, "positions", positionsUnderLoad(&q, 100), want)
+}
+
+func TestGroupsGetEqualSharesDespiteUnequalBacklogs(t *testing.T) {
+	const numGroups, share = 20, 25
+
+	// Group g has g times the backlog of group 1.
+	var items []string
+	for g := 1; g <= numGroups; g++ {
+		for i := range g * share {
+			items = append(items, fmt.Sprintf("%d/%d", g, i))
+		}
+	}
+	rand.Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
+	q := Queue[string]{GroupBy: path.Dir}
+	q.AddAll(items...)
+
+	served := make(map[string]float64)
+	for range numGroups * share {
+		served[path.Dir(completeNext(&q))]++
+	}
+
+	// Round robin is exact, whatever the order of arrival.
+	mean, stdDev := stats.MeanAndStdDev(slices.Collect(maps.Values(served)))
+	if mean != share || stdDev != 0 {
+		t.Errorf("deliveries per group = %v ± %v, want %d ± 0", mean, stdDev, share)
+	}
+}
+
+func TestSmallGroupWaitsOneRoundWhateverTheBacklog(t *testing.T) {
+	const busyGroups, backlog, samples = 5, 1000, 200
+	q := Queue[string]{GroupBy: path.Dir}
+	for i := range busyGroups * backlog {
+		q.Add(fmt.Sprintf("%d/%d", i/backlog, i))
+	}
+
+	waits := make([]float64, samples)
+	for i := range waits {
+		// Arrive at a random point in the round.
+		for range rand.IntN(busyGroups) {
+			completeNext(&q)
+		}
+		q.Add("small/1")
+		for completeNext(&q) != "small/1" {
+			waits[i]++
+		}
+	}
+
+	got := stats.Quantiles(waits, 0, 0.5, 1)
+	want := []float64{busyGroups, busyGroups, busyGroups}
+	checkEqual(t, "minimum, median and maximum wait in deliveries", got, want)
+}
+
+func TestGroupsHaveNoLimitByDefault(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir}
+	for i := range 100 {
+		addAndGet(t, &q, fmt.Sprint("a/", i))
+	}
+}
+
+func TestGroupAtLimitIsSkipped(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 2}
+	addAndGet(t, &q, "a/1")
+	addAndGet(t, &q, "a/2")
+	q.AddWithPriority("a/3", 1)
+	q.Add("a/4")
+
+	// Neither priority nor starvation protection overrides the limit.
+	for range 2 * starvationInterval {
+		q.Add("b/1")
+		checkDeliveryOrder(t, &q, "b/1")
+	}
+	checkEqual(t, "Len", q.Len(), 2)
+
+	q.Done("a/1")
+	mustGetItem(t, &q, "a/3")
+	checkNoDelivery(t, &q)
+}
+
+func TestEmptyStringIsAGroup(t *testing.T) {
+	q := Queue[string]{GroupBy: func(string) string { return "" }, MaxPerGroup: 1}
+	addAndGet(t, &q, "a")
+	q.Add("b")
+	checkNoDelivery(t, &q)
+}
+
+func TestGroupLimitAppliesToEveryAddMethod(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			q.GroupBy = path.Dir
+			q.MaxPerGroup = 1
+			addAndGet(t, &q, "a/1")
+
+			add(&q, "a/2")
+			advanceTime(time.Second)
+			checkNoDelivery(t, &q)
+
+			q.Done("a/1")
+			checkDeliveryOrder(t, &q, "a/2")
+		})
+	}
+}
+
+func TestGroupAtLimitOccupiesNoWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 1}
+		q.AddAll("a/1", "a/2", "a/3")
+		for range 3 {
+			go q.GetContext(t.Context())
+		}
+		synctest.Wait()
+
+		q.Add("b/1")
+		synctest.Wait()
+		checkProcessingItems(t, &q, "a/1", "b/1")
+
+		q.Done("a/1")
+		synctest.Wait()
+		checkProcessingItems(t, &q, "b/1", "a/2")
+	})
+}
+
+func TestOnlyMatchingDoneFreesGroupSlot(t *testing.T) {
+	q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 1}
+	addAndGet(t, &q, "a/1")
+	q.Cancel("a/1")
+	q.Add("a/2")
+	q.Done("a/2")
+	checkNoDelivery(t, &q)
+
+	q.Done("a/1")
+	checkDeliveryOrder(t, &q, "a/2")
+}
+
+func TestWaitingItemsHoldNoGroupSlot(t *testing.T) {
+	q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Hour)}
+	q.GroupBy = path.Dir
+	q.MaxPerGroup = 1
+
+	addAndFail(t, &q, "a/failed")
+	q.Debounce("a/debounced", time.Hour, 0)
+	q.AddAfter("a/scheduled", time.Hour)
+
+	q.Add("a/ready")
+	checkDeliveryOrder(t, &q, "a/ready")
+}
+
+func TestShutDownStillDeliversGroupAtLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 1}
+		addAndGet(t, &q, "a/1")
+		q.AddAll("a/2", "a/3")
+		q.ShutDown()
+
+		// The bubble reports a deadlock unless all of these workers exit.
+		for range 5 {
+			go func() {
+				for range q.Consume(context.Background()) {
+					time.Sleep(time.Second)
+				}
+			}()
+		}
+		synctest.Wait()
+		q.Done("a/1")
+		q.ShutDownWithDrain()
+
+		checkEqual(t, "Completed", q.Stats().Completed, 3)
+		checkEqual(t, "time to drain", elapsed(), 2*time.Second)
+	})
+}
+
+func TestGroupByPanicLeavesQueueUnchanged(t *testing.T) {
+	methods := addMethods[string]()
+	methods["AddAll after a valid item"] = func(q *RateLimitingQueue[string], item string) {
+		q.AddAll("valid", item)
+	}
+	for name, add := range methods {
+		runInBubble(t, name, func(t *testing.T) {
+			q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Second)}
+			q.GroupBy = func(item string) string {
+				if item == "invalid" {
+					panic("no group")
+				}
+				return item
+			}
+			q.Add("ready")
+			before := q.Stats()
+
+			checkEqual(t, "panic value", panicValue(func() { add(&q, "invalid") }), "no group")
+
+			checkEqual(t, "Stats", q.Stats(), before)
+			checkEqual(t, "NumRequeues", q.NumRequeues("invalid"), 0)
+			checkTimeline(t, &q, dequeued{Item: "ready", At: 0})
+		})
+	}
+}
+
+func TestGroupByRunsOnlyWhileAdding(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			calls := 0
+			q.GroupBy = func(item string) string {
+				calls++
+				return item
+			}
+
+			add(&q, "a")
+			checkEqual(t, "calls after adding", calls, 1)
+
+			completeNext(&q)
+			checkEqual(t, "calls after delivery", calls, 1)
+		})
+	}
+}

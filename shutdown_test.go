@@ -1,0 +1,477 @@
+package typedqueue
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// shutDownMethods holds, by name, every way to shut a queue down.
+var shutDownMethods = map[string]func(*Queue[string]){
+	"ShutDown":          func(q *Queue[string]) { q.ShutDown() },
+	"ShutDownWithDrain": func(q *Queue[string]) { q.ShutDownWithDrain() },
+	"Drain":             func(q *Queue[string]) { q.Drain(context.Background()) },
+}
+
+// checkReportsShutdown reports an error unless every way to get an item reports
+// that there will be none.
+func checkReportsShutdown(t *testing.T, q *Queue[string]) {
+	t.Helper()
+	if item, shutdown := q.Get(); item != "" || !shutdown {
+		t.Errorf(`Get() = %q, %t, want "", true`, item, shutdown)
+	}
+	if item, priority, shutdown := q.GetWithPriority(); item != "" || priority != 0 || !shutdown {
+		t.Errorf(`GetWithPriority() = %q, %d, %t, want "", 0, true`, item, priority, shutdown)
+	}
+	if item, err := q.GetContext(t.Context()); item != "" || err != ErrShutDown {
+		t.Errorf(`GetContext() = %q, %v, want "", %v`, item, err, ErrShutDown)
+	}
+	for item := range q.Consume(t.Context()) {
+		t.Errorf("Consume yielded %q, want nothing", item)
+	}
+	checkNoDelivery(t, q)
+}
+
+// drainSorted returns the result of q.Drain in ascending order.
+func drainSorted(ctx context.Context, q *Queue[string]) []string {
+	remaining := q.Drain(ctx)
+	slices.Sort(remaining)
+	return remaining
+}
+
+func TestShutDownRejectsEveryAddMethod(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
+			q := newBackoffQueue()
+			q.Add("ready")
+			q.ShutDown()
+
+			add(q, "ready")
+			add(q, "new")
+			advanceTime(time.Hour)
+
+			checkEqual(t, "Stats", q.Stats(), Stats{Ready: 1, Adds: 1, Rejected: 2})
+			checkFailureCount(t, q, "new", 0)
+			checkDeliveryOrder(t, q, "ready")
+		})
+	}
+}
+
+func TestShutDownRejectsAddDuringAttempt(t *testing.T) {
+	methods := addMethods[string]()
+	delete(methods, "AddRateLimited") // see TestFailureAfterShutDownIsNotRetried
+	delete(methods, "AddRateLimitedWithPriority")
+
+	for name, add := range methods {
+		t.Run(name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			addAndGet(t, &q, "a")
+			q.ShutDown()
+
+			add(&q, "a")
+			q.Done("a")
+			checkEqual(t, "Stats", q.Stats(), Stats{Adds: 1, Rejected: 1, Completed: 1})
+		})
+	}
+}
+
+func TestShutDownDeliversReadyItemsButNotDelayedOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q RateLimitingQueue[string]
+		addAndFail(t, &q, "failed")
+		addAndGet(t, &q, "dirty")
+		q.AddAll("dirty", "ready")
+		q.Debounce("debounced", time.Second, 0)
+
+		q.ShutDown()
+		q.Done("dirty")
+		advanceTime(time.Hour)
+
+		checkEqual(t, "first item", completeNext(&q), "ready")
+		checkEqual(t, "second item", completeNext(&q), "dirty")
+		checkReportsShutdown(t, &q.Queue)
+		checkEqual(t, "Drain", drainSorted(t.Context(), &q.Queue), []string{"debounced", "failed"})
+	})
+}
+
+func TestShutDownDropsScheduledAdditions(t *testing.T) {
+	for name, shutDown := range shutDownMethods {
+		runInBubble(t, name, func(t *testing.T) {
+			var q DelayingQueue[string]
+			addAndGet(t, &q, "a")
+			q.AddAfter("a", time.Minute)
+			q.AddAfter("b", time.Minute)
+			time.AfterFunc(time.Second, func() { q.Done("a") })
+
+			shutDown(&q.Queue)
+			advanceTime(time.Hour)
+			shutDown(&q.Queue) // must not count them again
+
+			checkEqual(t, "Stats", q.Stats(), Stats{Adds: 1, Rejected: 2, Completed: 1})
+		})
+	}
+}
+
+func TestShutDownWakesAllGetters(t *testing.T) {
+	for name, shutDown := range shutDownMethods {
+		runInBubble(t, name, func(t *testing.T) {
+			var q Queue[string]
+			var getters sync.WaitGroup
+			for range 5 {
+				getters.Go(func() { checkReportsShutdown(t, &q) })
+			}
+			synctest.Wait()
+
+			shutDown(&q)
+			getters.Wait()
+		})
+	}
+}
+
+func TestShutDownCanBeRepeated(t *testing.T) {
+	for firstName, first := range shutDownMethods {
+		for secondName, second := range shutDownMethods {
+			runInBubble(t, firstName+" then "+secondName, func(t *testing.T) {
+				var q Queue[string]
+				checkEqual(t, "ShuttingDown of a new queue", q.ShuttingDown(), false)
+
+				first(&q)
+				checkEqual(t, "ShuttingDown after one call", q.ShuttingDown(), true)
+
+				go first(&q)
+				second(&q)
+				checkEqual(t, "ShuttingDown after more calls", q.ShuttingDown(), true)
+			})
+		}
+	}
+}
+
+func TestShutDownStopsWorkersThatKeepAdding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 100 {
+			var q Queue[int]
+			var workers sync.WaitGroup
+			for i := range 20 {
+				workers.Go(func() {
+					q.Add(i)
+					for range q.Consume(t.Context()) {
+						q.Add(i)
+					}
+				})
+			}
+
+			q.ShutDown()
+			workers.Wait()
+			checkEqual(t, "Drain", q.Drain(canceledContext()), nil)
+		}
+	})
+}
+
+func TestDrainAndWaitIdleWaitForUnfinishedWork(t *testing.T) {
+	type queue = *RateLimitingQueue[string]
+
+	// work starts a worker that takes one second per item.
+	work := func(t *testing.T, q queue) {
+		go func() {
+			for range q.Consume(t.Context()) {
+				time.Sleep(time.Second)
+			}
+		}()
+		synctest.Wait()
+	}
+	tests := []struct {
+		name        string
+		minInterval time.Duration
+		setup       func(queue)
+		wantIdleAt  time.Duration
+	}{
+		{name: "empty", setup: func(queue) {}, wantIdleAt: 0},
+		{name: "scheduled", setup: func(q queue) { q.AddAfter("a", time.Hour) }, wantIdleAt: 0},
+		{name: "ready", setup: func(q queue) { q.AddAll("a", "b") }, wantIdleAt: 2 * time.Second},
+		{
+			name: "processing and dirty",
+			setup: func(q queue) {
+				q.Add("a")
+				synctest.Wait()
+				q.Add("a")
+			},
+			wantIdleAt: 2 * time.Second,
+		},
+		{
+			name: "added while waiting",
+			setup: func(q queue) {
+				q.Add("a")
+				time.AfterFunc(time.Millisecond, func() { q.Add("b") })
+			},
+			wantIdleAt: 2 * time.Second,
+		},
+		{
+			name:       "debounced",
+			setup:      func(q queue) { q.Debounce("a", time.Minute, 0) },
+			wantIdleAt: time.Minute + time.Second,
+		},
+		{
+			name:       "in backoff",
+			setup:      func(q queue) { q.AddRateLimited("a") },
+			wantIdleAt: time.Minute + time.Second,
+		},
+		{
+			name:        "delayed by MinInterval",
+			minInterval: time.Minute,
+			setup: func(q queue) {
+				q.Add("a")
+				synctest.Wait()
+				q.Add("a")
+			},
+			wantIdleAt: time.Minute + time.Second,
+		},
+		{
+			name: "canceled while waiting",
+			setup: func(q queue) {
+				q.AddRateLimited("a")
+				time.AfterFunc(time.Second, func() { q.Cancel("a") })
+			},
+			wantIdleAt: time.Second,
+		},
+		{
+			name:       "paused",
+			setup:      func(q queue) { time.AfterFunc(time.Minute, q.Pause()) },
+			wantIdleAt: time.Minute,
+		},
+	}
+	waits := map[string]func(*testing.T, queue){
+		"Drain":    func(t *testing.T, q queue) { checkEqual(t, "Drain", q.Drain(t.Context()), nil) },
+		"WaitIdle": func(t *testing.T, q queue) { checkEqual(t, "error", q.WaitIdle(t.Context()), nil) },
+	}
+
+	for method, wait := range waits {
+		for _, tt := range tests {
+			runInBubble(t, method+"/"+tt.name, func(t *testing.T) {
+				q := newBackoffQueue()
+				q.MinInterval = tt.minInterval
+				work(t, q)
+				tt.setup(q)
+
+				var waiters sync.WaitGroup
+				for range 3 {
+					waiters.Go(func() {
+						wait(t, q)
+						checkEqual(t, "time of return", elapsed(), tt.wantIdleAt)
+					})
+				}
+				waiters.Wait()
+			})
+		}
+	}
+}
+
+func TestWaitIdleReturnsContextError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		q.Add("a")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		if err := q.WaitIdle(ctx); err != context.DeadlineExceeded {
+			t.Errorf("WaitIdle() = %v, want %v", err, context.DeadlineExceeded)
+		}
+		checkEqual(t, "time of return", elapsed(), time.Minute)
+		checkEqual(t, "ShuttingDown", q.ShuttingDown(), false)
+	})
+}
+
+func TestDrainReturnsUnfinishedItemsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.MinInterval = time.Hour // makes the queue remember "finished"
+		q.Add("finished")
+		completeNext(&q)
+		addAndGet(t, &q, "processing")
+		q.AddAll("processing", "ready")
+		q.Debounce("delayed", time.Hour, 0)
+		q.AddAfter("scheduled", time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		want := []string{"delayed", "processing", "ready"}
+		checkEqual(t, "Drain", drainSorted(ctx, &q.Queue), want)
+		checkEqual(t, "time of return", elapsed(), time.Minute)
+		checkEqual(t, "second Drain", drainSorted(ctx, &q.Queue), want)
+
+		q.ShutDown() // must not resume delivery
+		checkReportsShutdown(t, &q.Queue)
+	})
+}
+
+func TestShutDownWithDrainWaitsForReadyAndProcessingItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.Add("a")
+		q.Debounce("delayed", time.Hour, 0)
+		time.AfterFunc(time.Second, func() { q.Get() })
+		time.AfterFunc(time.Minute, func() { q.Done("a") })
+
+		q.ShutDownWithDrain()
+		checkEqual(t, "time of return", elapsed(), time.Minute)
+	})
+}
+
+func TestShutDownInterruptsDrains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		addAndGet(t, &q, "a")
+		q.Add("b")
+		time.AfterFunc(time.Second, q.ShutDown)
+
+		var drain sync.WaitGroup
+		drain.Go(q.ShutDownWithDrain)
+		checkEqual(t, "Drain", drainSorted(t.Context(), &q), []string{"a", "b"})
+		drain.Wait()
+		checkEqual(t, "time of return", elapsed(), time.Second)
+	})
+}
+
+func TestConcurrentShutdownsDoNotDeadlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 1000 {
+			var q Queue[string]
+			addAndGet(t, &q, "a")
+
+			var calls sync.WaitGroup
+			for _, shutDown := range shutDownMethods {
+				calls.Go(func() { shutDown(&q) })
+			}
+			calls.Go(q.ShutDownWithDrain)
+			calls.Go(func() { q.Done("a") })
+			calls.Wait()
+		}
+	})
+}
+
+func TestCanceledDrainReleasesOtherWaiters(t *testing.T) {
+	// The bubble reports a deadlock if one of these calls never returns.
+	waits := map[string]func(*Queue[string]){
+		"WaitIdle":          func(q *Queue[string]) { q.WaitIdle(context.Background()) },
+		"Drain":             shutDownMethods["Drain"],
+		"ShutDownWithDrain": shutDownMethods["ShutDownWithDrain"],
+	}
+	for name, wait := range waits {
+		runInBubble(t, name+"/immediately", func(t *testing.T) {
+			var q Queue[string]
+			q.Add("a")
+			go wait(&q)
+			synctest.Wait()
+
+			checkEqual(t, "Drain", q.Drain(canceledContext()), []string{"a"})
+		})
+		runInBubble(t, name+"/at the last Done", func(t *testing.T) {
+			var q Queue[string]
+			addAndGet(t, &q, "a")
+			q.Add("b")
+			go wait(&q)
+			synctest.Wait()
+
+			checkEqual(t, "Drain", drainSorted(canceledContext(), &q), []string{"a", "b"})
+			synctest.Wait()
+			q.Done("a")
+		})
+	}
+}
+
+func TestDrainAccountsForEveryItemWhileWorkersRun(t *testing.T) {
+	const numItems, numWorkers = 100, 3
+	for cancelAt := range numItems {
+		var q Queue[int]
+		for item := range numItems {
+			q.Add(item)
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var processed [numItems]bool
+		var workers sync.WaitGroup
+		for range numWorkers {
+			workers.Go(func() {
+				for item := range q.Consume(t.Context()) {
+					processed[item] = true
+					if item == cancelAt {
+						cancel()
+					}
+				}
+			})
+		}
+		remaining := SetOf(q.Drain(ctx)...)
+		workers.Wait()
+		cancel()
+
+		// Only an item that was in flight can be both processed and remaining.
+		both := 0
+		for item := range numItems {
+			switch {
+			case processed[item] && remaining.Contains(item):
+				both++
+			case !processed[item] && !remaining.Contains(item):
+				t.Errorf("item %d was neither processed nor returned by Drain", item)
+			}
+		}
+		if both > numWorkers {
+			t.Errorf("%d items were both processed and returned, want at most %d", both, numWorkers)
+		}
+	}
+}
+
+func TestDeliveryResumesWhenAllPausesEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		resumeFirst := q.Pause()
+		resumeSecond := q.Pause()
+		go q.Get()
+		go q.Get()
+		q.Add("a")
+		q.AddAfter("b", time.Second)
+
+		resumeFirst()
+		resumeFirst() // does not end the second pause
+		advanceTime(time.Minute)
+		checkNoDelivery(t, &q)
+		checkEqual(t, "Len", q.Len(), 2)
+
+		resumeSecond()
+		synctest.Wait()
+		checkProcessingItems(t, &q, "a", "b")
+	})
+}
+
+func TestPauseOutlastsShutDown(t *testing.T) {
+	// shutDownPaused shuts q down during a pause, with "a" and "b" ready. The
+	// bubble reports a deadlock unless the goroutines that it starts all exit.
+	shutDownPaused := func(t *testing.T, q *Queue[string]) (resume func()) {
+		resume = q.Pause()
+		q.AddAll("a", "b")
+		for range 5 {
+			go completeNext(q)
+		}
+		go q.ShutDownWithDrain()
+		synctest.Wait()
+		checkEqual(t, "Len during the pause", q.Len(), 2)
+		return resume
+	}
+
+	runInBubble(t, "until it ends", func(t *testing.T) {
+		var q Queue[string]
+		resume := shutDownPaused(t, &q)
+		resume()
+		synctest.Wait()
+		checkEqual(t, "Completed", q.Stats().Completed, 2)
+	})
+	runInBubble(t, "until no item is ready", func(t *testing.T) {
+		var q Queue[string]
+		shutDownPaused(t, &q)
+		q.Cancel("a")
+		q.Cancel("b")
+		synctest.Wait()
+		checkEqual(t, "Completed", q.Stats().Completed, 0)
+	})
+}
