@@ -1,4 +1,4 @@
-package verify
+package linearizability
 
 import (
 	"cmp"
@@ -7,364 +7,337 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 
 	"example.com/typedqueue"
 )
 
-// An object is an element of a FIFO, a DeltaFIFO or a Store. key and version have one digit.
-type object struct{ key, version int }
+func TestFIFOIsLinearizable(t *testing.T) {
+	fifoWorkload.checkLinearizable(t, func() objectQueue { return newFIFO() })
+}
 
-const keys = 3 // 0 to 2
+func TestDeltaFIFOIsLinearizable(t *testing.T) {
+	deltaFIFOWorkload.checkLinearizable(t, func() objectQueue { return newDeltaFIFO() })
+}
 
-func keyOf(o object) int { return o.key }
+type (
+	delta  = typedqueue.Delta[object]
+	deltas = typedqueue.Deltas[object]
+)
 
-// An objectQueue is a FIFO, a DeltaFIFO, or the model of one. What is pending for a key is a
-// string: a digit for the version in a FIFO, and a letter and a digit for each change in a
-// DeltaFIFO.
+// An objectQueue is a FIFO, a DeltaFIFO, or the model of either.
 type objectQueue interface {
-	typedqueue.Sink[object]
-	DeleteKey(key int)
+	writer
 	Len() int
 	ShutDown()
 }
 
-// A popper is an objectQueue that is not a model.
+// A popper is a real objectQueue. So that both kinds can share a workload, a
+// FIFO presents its object as a single delta without a type.
 type popper interface {
-	objectQueue
-	pop(ctx context.Context, process func(key int, pending string) error) error
+	pop(ctx context.Context, process func(deltas) error) error
 }
 
-// An objectModel is a model. It does a Pop in two steps.
-type objectModel interface {
-	objectQueue
-	take() popped
-	finish(key int, fails bool)
+// A popModel is the model of an objectQueue. Pop holds no lock during its
+// callback, so it consists of two atomic steps.
+type popModel interface {
+	startPop() (deltas, error)
+	endPop(key int, failed bool)
 }
 
-type popped struct {
-	key     int
-	pending string
-	err     error
+var (
+	fifoWorkload      = objectQueueWorkload(modelOf[fifoModel, objectQueue]())
+	deltaFIFOWorkload = objectQueueWorkload(modelOf[deltaFIFOModel, objectQueue]())
+)
+
+func objectQueueWorkload(model porcupine.Model) workload[objectQueue] {
+	return workload[objectQueue]{
+		model: model,
+		produce: func(c *client[objectQueue]) {
+			if oneIn(5) {
+				c.query("Len()", func(q objectQueue) any { return q.Len() })
+			} else {
+				write(c)
+			}
+		},
+		consume: popUntilShutDown,
+		stop:    func(c *client[objectQueue]) { c.do("ShutDown()", objectQueue.ShutDown) },
+	}
 }
 
+var errAttempt = errors.New("attempt failed")
+
+// popUntilShutDown runs a consumer's loop in which some attempts fail.
+func popUntilShutDown(c *client[objectQueue]) {
+	replayStart := func(q objectQueue) any { return tuple(q.(popModel).startPop()) }
+	for {
+		var key int
+		ctx, cancel := shortContext()
+		start := c.now()
+		err := c.subject.(popper).pop(ctx, func(changes deltas) error {
+			c.record("startPop()", start, tuple(changes, nil), replayStart)
+			key = changes.Newest().Object.key
+			start = c.now()
+			if oneIn(3) {
+				return errAttempt
+			}
+			return nil
+		})
+		cancel()
+
+		switch {
+		case errors.Is(err, context.DeadlineExceeded):
+			// Not recorded, because it must have had no effect.
+		case errors.Is(err, typedqueue.ErrShutDown):
+			c.record("startPop()", start, tuple(deltas(nil), err), replayStart)
+			return
+		default:
+			replayEnd := func(q objectQueue) { q.(popModel).endPop(key, err != nil) }
+			c.record(fmt.Sprintf("endPop(%d, %v)", key, err), start, nil, noResult(replayEnd))
+		}
+	}
+}
+
+func noBackoff() typedqueue.RateLimiter[int] {
+	return typedqueue.NewItemExponentialFailureRateLimiter[int](0, 0)
+}
+
+// A fifo adapts a FIFO to the popper interface.
 type fifo struct{ *typedqueue.FIFO[int, object] }
 
-func newFIFO() fifo { return fifo{typedqueue.NewFIFO(keyOf)} }
-
-func (q fifo) pop(ctx context.Context, process func(int, string) error) error {
-	return q.Pop(ctx, func(key int, obj object, _ bool) error { return process(key, fmt.Sprint(obj.version)) })
+func newFIFO() fifo {
+	q := typedqueue.NewFIFO(keyOf)
+	q.Limiter = noBackoff()
+	return fifo{FIFO: q}
 }
 
+func (q fifo) pop(ctx context.Context, process func(deltas) error) error {
+	return q.Pop(ctx, func(_ int, obj object, _ bool) error {
+		return process(deltas{{Object: obj}})
+	})
+}
+
+// A deltaFIFO is a DeltaFIFO whose consumers keep KnownObjects up to date.
 type deltaFIFO struct {
 	*typedqueue.DeltaFIFO[int, object]
 	known *typedqueue.Store[int, object]
 }
 
 func newDeltaFIFO() deltaFIFO {
-	q := deltaFIFO{typedqueue.NewDeltaFIFO(keyOf), typedqueue.NewStore(keyOf)}
+	q := deltaFIFO{DeltaFIFO: typedqueue.NewDeltaFIFO(keyOf), known: typedqueue.NewStore(keyOf)}
 	q.KnownObjects = q.known
+	q.Limiter = noBackoff()
 	return q
 }
 
-func (q deltaFIFO) pop(ctx context.Context, process func(int, string) error) error {
-	return q.Pop(ctx, func(key int, changes typedqueue.Deltas[object], _ bool) error {
-		err := process(key, encode(changes))
-		if err == nil {
-			q.apply(changes)
+func (q deltaFIFO) pop(ctx context.Context, process func(deltas) error) error {
+	return q.Pop(ctx, func(_ int, changes deltas, _ bool) error {
+		if err := process(changes); err != nil {
+			return err
 		}
-		return err
+		q.apply(changes.Newest())
+		return nil
 	})
 }
 
-func encode(changes typedqueue.Deltas[object]) (s string) {
-	for _, c := range changes {
-		letter := string(c.Type[:1])
-		if c.FinalStateUnknown {
-			letter = "d"
-		}
-		s += fmt.Sprint(letter, c.Object.version)
-	}
-	return s
-}
-
-// apply updates KnownObjects.
-func (q deltaFIFO) apply(changes typedqueue.Deltas[object]) {
-	if c := changes.Newest(); c.Type == typedqueue.Deleted {
-		q.known.Delete(c.Object)
+func (q deltaFIFO) apply(d delta) {
+	if d.Type == typedqueue.Deleted {
+		q.known.Delete(d.Object)
 	} else {
-		q.known.Add(c.Object)
+		q.known.Add(d.Object)
 	}
 }
 
-// A line is what the models of FIFO and DeltaFIFO share.
-type line struct {
-	ready   string       // a digit for each key that is pending and not processing
-	pending [keys]string // what Pop will hand out
-	current [keys]string // what is being processed
-	closed  bool
+// A baseModel is the part that fifoModel and deltaFIFOModel share. They need
+// not reject writes, because the workload makes none after ShutDown.
+type baseModel struct {
+	pending  [numKeys]deltas
+	inFlight [numKeys]deltas
+	ready    []int
+	shutDown bool
 }
 
-func (m *line) put(key int, pending string) {
-	if m.pending[key] == "" && m.current[key] == "" {
-		m.ready += fmt.Sprint(key)
+func (m *baseModel) enqueueIfReady(key int) {
+	if m.pending[key] != nil && m.inFlight[key] == nil && !slices.Contains(m.ready, key) {
+		m.ready = with(m.ready, key)
 	}
-	m.pending[key] = pending
 }
 
-func (m *line) Len() (n int) {
-	for _, p := range m.pending {
-		if p != "" {
+func (m *baseModel) Len() int {
+	n := 0
+	for _, changes := range m.pending {
+		if changes != nil {
 			n++
 		}
 	}
 	return n
 }
 
-func (m *line) ShutDown() { m.closed = true }
+func (m *baseModel) ShutDown() { m.shutDown = true }
 
-func (m *line) take() popped {
-	switch {
-	case m.ready != "":
-		key := int(m.ready[0] - '0')
-		m.ready = m.ready[1:]
-		m.current[key], m.pending[key] = m.pending[key], ""
-		return popped{key, m.current[key], nil}
-	case m.closed:
-		return popped{err: typedqueue.ErrShutDown}
+func (m *baseModel) startPop() (deltas, error) {
+	if len(m.ready) == 0 {
+		if m.shutDown {
+			return nil, typedqueue.ErrShutDown
+		}
+		return nil, errWouldBlock
 	}
-	return popped{err: errBlocked}
+	key := m.ready[0]
+	m.ready = m.ready[1:]
+	m.inFlight[key] = m.pending[key]
+	m.pending[key] = nil
+	return m.inFlight[key], nil
 }
 
-// release ends the processing of key.
-func (m *line) release(key int) {
-	pending := m.pending[key]
-	m.current[key], m.pending[key] = "", ""
-	if pending != "" {
-		m.put(key, pending)
-	}
-}
-
-// fifoModel is the model of a FIFO.
+// A fifoModel is the sequential specification of a fifo.
 type fifoModel struct {
-	line
-	deleted [keys]bool // while processing
+	baseModel
+	deleted [numKeys]bool // since the key was last added
 }
 
-func (m *fifoModel) Add(o object) {
-	if !m.closed {
-		m.put(o.key, fmt.Sprint(o.version))
-	}
+func (m *fifoModel) Add(obj object) {
+	m.pending[obj.key] = deltas{{Object: obj}}
+	m.deleted[obj.key] = false
+	m.enqueueIfReady(obj.key)
 }
 
-func (m *fifoModel) Update(o object) { m.Add(o) }
-func (m *fifoModel) Delete(o object) { m.DeleteKey(o.key) }
+func (m *fifoModel) Update(obj object) { m.Add(obj) }
+func (m *fifoModel) Delete(obj object) { m.DeleteKey(obj.key) }
 
 func (m *fifoModel) DeleteKey(key int) {
-	if !m.closed {
-		m.pending[key], m.deleted[key] = "", m.current[key] != ""
-		m.ready = strings.ReplaceAll(m.ready, fmt.Sprint(key), "")
-	}
+	m.pending[key] = nil
+	m.deleted[key] = true
+	m.ready = without(m.ready, key)
 }
 
-func (m *fifoModel) Replace(list []object) {
-	for key := range keys {
+func (m *fifoModel) Replace(objs []object) {
+	for key := range numKeys {
 		m.DeleteKey(key)
 	}
-	for _, o := range list {
-		m.Add(o)
+	for _, obj := range objs {
+		m.Add(obj)
 	}
 }
 
-func (m *fifoModel) finish(key int, fails bool) {
-	if fails && m.pending[key] == "" && !m.deleted[key] {
-		m.pending[key] = m.current[key]
+func (m *fifoModel) endPop(key int, failed bool) {
+	if failed && m.pending[key] == nil && !m.deleted[key] {
+		m.pending[key] = m.inFlight[key]
 	}
-	m.deleted[key] = false
-	m.release(key)
+	m.inFlight[key] = nil
+	m.enqueueIfReady(key)
 }
 
-// deltaModel is the model of a DeltaFIFO whose consumers keep KnownObjects up to date.
-type deltaModel struct {
-	line
-	known [keys]string // the changes that were processed last
+// A deltaFIFOModel is the sequential specification of a deltaFIFO.
+type deltaFIFOModel struct {
+	baseModel
+	applied [numKeys]deltas // by the last successful attempt
 }
 
-func isDeleted(changes string) bool {
-	return strings.EqualFold(changes[len(changes)-2:len(changes)-1], "d")
+// push appends d to the pending changes. Consecutive deletions collapse into
+// the first one that knows the final state.
+func (m *deltaFIFOModel) push(d delta) {
+	key := d.Object.key
+	pending := m.pending[key]
+	if d.Type == typedqueue.Deleted && pending != nil && pending.Newest().Type == d.Type {
+		if !pending.Newest().FinalStateUnknown {
+			return
+		}
+		pending = pending[:len(pending)-1]
+	}
+	m.pending[key] = with(pending, d)
+	m.enqueueIfReady(key)
 }
 
-func (m *deltaModel) push(key int, change string) {
-	if !m.closed {
-		m.put(key, merge(m.pending[key], change))
+// lastKnown returns the newest state of key's object. It reports false if there
+// is none, or if a consumer has already received the object's deletion.
+func (m *deltaFIFOModel) lastKnown(key int) (object, bool) {
+	changes := slices.Concat(m.applied[key], m.inFlight[key], m.pending[key])
+	if len(changes) == 0 {
+		return object{}, false
+	}
+	newest := changes.Newest()
+	return newest.Object, newest.Type != typedqueue.Deleted || m.pending[key] != nil
+}
+
+func (m *deltaFIFOModel) Add(obj object) {
+	m.push(delta{Type: typedqueue.Added, Object: obj})
+}
+
+func (m *deltaFIFOModel) Update(obj object) {
+	m.push(delta{Type: typedqueue.Updated, Object: obj})
+}
+
+func (m *deltaFIFOModel) Delete(obj object) {
+	if _, ok := m.lastKnown(obj.key); ok {
+		m.push(delta{Type: typedqueue.Deleted, Object: obj})
 	}
 }
 
-// merge adds a change to pending. Of two deletions in a row only one stays.
-func merge(pending, change string) string {
-	if pending == "" || !isDeleted(pending) || !isDeleted(change) {
-		return pending + change
-	}
-	if last := len(pending) - 2; pending[last] == 'd' {
-		return pending[:last] + change
-	}
-	return pending
-}
-
-func (m *deltaModel) Add(o object)    { m.push(o.key, fmt.Sprint("A", o.version)) }
-func (m *deltaModel) Update(o object) { m.push(o.key, fmt.Sprint("U", o.version)) }
-
-func (m *deltaModel) Delete(o object) {
-	if m.newest(o.key) != "" {
-		m.push(o.key, fmt.Sprint("D", o.version))
+func (m *deltaFIFOModel) DeleteKey(key int) {
+	if obj, ok := m.lastKnown(key); ok {
+		m.push(delta{Type: typedqueue.Deleted, Object: obj, FinalStateUnknown: true})
 	}
 }
 
-func (m *deltaModel) DeleteKey(key int) {
-	if version := m.newest(key); version != "" {
-		m.push(key, "d"+version)
+func (m *deltaFIFOModel) Replace(objs []object) {
+	for _, obj := range objs {
+		m.push(delta{Type: typedqueue.Replaced, Object: obj})
 	}
-}
-
-// newest returns the newest version of key, or "" if key does not exist.
-func (m *deltaModel) newest(key int) string {
-	seen := m.known[key] + m.current[key] + m.pending[key]
-	if seen == "" || m.pending[key] == "" && isDeleted(seen) {
-		return ""
-	}
-	return seen[len(seen)-1:]
-}
-
-func (m *deltaModel) Replace(list []object) {
-	for _, o := range list {
-		m.push(o.key, fmt.Sprint("R", o.version))
-	}
-	for key := range keys {
-		if !slices.ContainsFunc(list, func(o object) bool { return o.key == key }) {
+	for key, version := range versionsOf(objs) {
+		if version == 0 {
 			m.DeleteKey(key)
 		}
 	}
 }
 
-func (m *deltaModel) finish(key int, fails bool) {
-	if fails {
-		pending := m.current[key]
-		for later := m.pending[key]; later != ""; later = later[2:] {
-			pending = merge(pending, later[:2])
+func (m *deltaFIFOModel) endPop(key int, failed bool) {
+	if failed {
+		newer := m.pending[key]
+		m.pending[key] = m.inFlight[key]
+		for _, d := range newer {
+			m.push(d)
 		}
-		m.pending[key] = pending
 	} else {
-		m.known[key] = m.current[key]
+		m.applied[key] = m.inFlight[key]
 	}
-	m.release(key)
+	m.inFlight[key] = nil
+	m.enqueueIfReady(key)
 }
 
-func write(c *client[objectQueue]) {
-	for range 12 {
-		o := object{c.IntN(keys), c.IntN(10)}
-		switch c.IntN(8) {
-		case 0:
-			c.do(fmt.Sprint("Update", o), func(q objectQueue) any { q.Update(o); return nil })
-		case 1:
-			c.do(fmt.Sprint("Delete", o), func(q objectQueue) any { q.Delete(o); return nil })
-		case 2:
-			c.do(fmt.Sprintf("DeleteKey(%d)", o.key), func(q objectQueue) any { q.DeleteKey(o.key); return nil })
-		case 3:
-			list := []object{{(o.key + 1) % keys, o.version}, {(o.key + 2) % keys, o.version}} // the order in which a Replace deletes several keys is undefined
-			c.do(fmt.Sprint("Replace", list), func(q objectQueue) any { q.Replace(list); return nil })
-		case 4:
-			c.do("Len()", func(q objectQueue) any { return q.Len() })
-		default:
-			c.do(fmt.Sprint("Add", o), func(q objectQueue) any { q.Add(o); return nil })
-		}
-	}
+func TestFIFOMutantsAreCaught(t *testing.T) {
+	fifoWorkload.checkCatches(t, func() objectQueue { return staleRetry{fifo: newFIFO()} })
+	deltaFIFOWorkload.checkCatches(t, func() objectQueue { return lateApply{deltaFIFO: newDeltaFIFO()} })
 }
 
-var errTest = errors.New("test")
+// staleRetry retries a failed object with Add, which overwrites a newer one.
+type staleRetry struct{ fifo }
 
-// consume calls Pop until the queue is shut down. One in three calls fails.
-func consume(c *client[objectQueue]) {
-	take := func(q objectQueue) any { return q.(objectModel).take() }
-	for {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.IntN(50))*time.Microsecond)
-		began, key, fails := c.now(), 0, c.IntN(3) == 0
-		err := c.real.(popper).pop(ctx, func(k int, pending string) error {
-			c.record("Pop begins", began, popped{k, pending, nil}, take)
-			runtime.Gosched()
-			began, key = c.now(), k
-			if fails {
-				return errTest
-			}
-			return nil
-		})
-		cancel()
-		switch err {
-		case nil, errTest:
-			c.record(fmt.Sprintf("Pop(%d) ends, failed: %t", key, fails), began, nil, func(q objectQueue) any {
-				q.(objectModel).finish(key, fails)
-				return nil
-			})
-		case typedqueue.ErrShutDown:
-			c.record("Pop()", began, popped{err: err}, take)
-			return
-		}
-	}
-}
-
-func shutDown[Q interface{ ShutDown() }](c *client[Q]) {
-	c.do("ShutDown()", func(q Q) any { q.ShutDown(); return nil })
-}
-
-func runObjects(q objectQueue) []porcupine.Operation { return run(q, write, consume, shutDown) }
-
-func TestFIFOLinearizable(t *testing.T) {
-	mustExplain(t, modelOf[fifoModel, objectQueue](), func() []porcupine.Operation { return runObjects(newFIFO()) })
-}
-
-func TestDeltaFIFOLinearizable(t *testing.T) {
-	mustExplain(t, modelOf[deltaModel, objectQueue](), func() []porcupine.Operation { return runObjects(newDeltaFIFO()) })
-}
-
-type addsWhatFailed struct{ fifo }
-
-func (q addsWhatFailed) pop(ctx context.Context, process func(int, string) error) error {
-	var failed error
-	err := q.Pop(ctx, func(key int, obj object, _ bool) error {
-		if failed = process(key, fmt.Sprint(obj.version)); failed != nil {
-			q.Add(obj) // even if a newer one is pending
+func (q staleRetry) pop(ctx context.Context, process func(deltas) error) error {
+	var processErr error
+	popErr := q.fifo.pop(ctx, func(changes deltas) error {
+		if processErr = process(changes); processErr != nil {
+			q.Add(changes.Newest().Object)
 		}
 		return nil
 	})
-	return cmp.Or(err, failed)
+	return cmp.Or(popErr, processErr)
 }
 
-type appliesAfterPop struct{ deltaFIFO }
+// lateApply updates KnownObjects only after Pop has returned.
+type lateApply struct{ deltaFIFO }
 
-func (q appliesAfterPop) pop(ctx context.Context, process func(int, string) error) error {
-	var done typedqueue.Deltas[object]
-	err := q.Pop(ctx, func(key int, changes typedqueue.Deltas[object], _ bool) error {
-		err := process(key, encode(changes))
-		if err == nil {
-			done = changes
-		}
+func (q lateApply) pop(ctx context.Context, process func(deltas) error) error {
+	var newest delta
+	err := q.Pop(ctx, func(_ int, changes deltas, _ bool) error {
+		newest = changes.Newest()
+		return process(changes)
+	})
+	if err != nil {
 		return err
-	})
-	runtime.Gosched()
-	if done != nil {
-		q.apply(done)
 	}
-	return err
-}
-
-func TestBrokenObjectQueues(t *testing.T) {
-	mustFind(t, modelOf[fifoModel, objectQueue](), func() []porcupine.Operation {
-		return runObjects(addsWhatFailed{newFIFO()})
-	})
-	mustFind(t, modelOf[deltaModel, objectQueue](), func() []porcupine.Operation {
-		return runObjects(appliesAfterPop{newDeltaFIFO()})
-	})
+	runtime.Gosched()
+	q.apply(newest)
+	return nil
 }

@@ -1,138 +1,221 @@
-package verify
+package linearizability
 
 import (
 	"cmp"
+	"context"
 	"fmt"
-	"hash/maphash"
+	"math"
 	"math/rand/v2"
+	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 )
 
-// In these tests several goroutines use a queue or a Store at the same time, and record what each
-// call returned, and when. A model with the same methods, Q, handles one call after the other.
-// There must be an order of the calls in which the model returns the same results.
+const (
+	numProducers     = 2
+	maxConsumers     = 3
+	callsPerProducer = 15
 
-// A client records the calls of one goroutine.
-type client[Q any] struct {
-	*rand.Rand
-	id    int
-	start time.Time
-	real  Q
-	calls []porcupine.Operation
+	numHistories       = 1000   // for a correct implementation
+	maxMutantHistories = 50_000 // the search stops at the first violation
+)
+
+// A workload describes the concurrent use of a subject. S is an interface that
+// both the subject and its model implement.
+type workload[S any] struct {
+	model   porcupine.Model
+	produce func(*client[S]) // makes a random call that does not block
+	consume func(*client[S]) // makes all the calls of one consumer
+	stop    func(*client[S]) // if non-nil, makes the consumers return
 }
 
-// A call can be repeated on a model.
-type call[Q any] struct {
-	name string
-	on   func(Q) any
+// checkLinearizable reports an error if a subject's history is not linearizable.
+func (w workload[S]) checkLinearizable(t *testing.T, newSubject func() S) {
+	t.Helper()
+	if history := w.findViolation(newSubject, numHistories); history != nil {
+		t.Errorf("history is not linearizable:\n%s", w.format(history))
+	}
 }
 
-func (c *client[Q]) now() int64 { return int64(time.Since(c.start)) }
-
-// do makes a call and records it.
-func (c *client[Q]) do(name string, on func(Q) any) {
-	began := c.now()
-	c.record(name, began, on(c.real), on)
-}
-
-// record records a call that ends now.
-func (c *client[Q]) record(name string, began int64, result any, on func(Q) any) {
-	c.calls = append(c.calls, porcupine.Operation{
-		ClientId: c.id, Input: call[Q]{name, on}, Call: began, Output: result, Return: c.now(),
+// checkCatches runs a subtest that fails if a mutant appears to be linearizable.
+func (w workload[S]) checkCatches(t *testing.T, newMutant func() S) {
+	t.Run(reflect.TypeOf(newMutant()).Name(), func(t *testing.T) {
+		if w.findViolation(newMutant, maxMutantHistories) == nil {
+			t.Errorf("got %d linearizable histories, want a violation", maxMutantHistories)
+		}
 	})
 }
 
-// run has several clients use real at the same time, and returns all their calls. Two call produce,
-// and up to three consume. When the producers have returned, another client calls end, which must
-// make the consumers return.
-func run[Q any](real Q, produce, consume, end func(*client[Q])) (calls []porcupine.Operation) {
-	var clients []*client[Q]
-	start := time.Now()
-	client := func(do func(*client[Q])) func() {
-		c := &client[Q]{Rand: rand.New(rand.NewPCG(rand.Uint64(), 0)), id: len(clients), start: start, real: real}
-		clients = append(clients, c)
-		return func() { do(c) }
-	}
-	var producers, consumers sync.WaitGroup
-	for range 2 {
-		producers.Go(client(produce))
-	}
-	for range 1 + rand.IntN(3) {
-		consumers.Go(client(consume))
-	}
-	producers.Wait()
-	client(end)()
-	consumers.Wait()
-	for _, c := range clients {
-		calls = append(calls, c.calls...)
-	}
-	return calls
-}
-
-var seed = maphash.MakeSeed()
-
-// modelOf returns a model whose state is an S, at first the zero S. *S must be a Q.
-func modelOf[S comparable, Q any]() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return *new(S) },
-		Step: func(state, input, output any) (bool, any) {
-			s := state.(S)
-			result := input.(call[Q]).on(any(&s).(Q))
-			return result == output, s
-		},
-		Hash: func(state any) uint64 { return maphash.Comparable(seed, state.(S)) },
-		DescribeOperation: func(input, output any) string {
-			return fmt.Sprintf("%s: %+v", input.(call[Q]).name, output)
-		},
-	}
-}
-
-// findIllegal calls run up to n times. It returns the first calls whose results no order explains,
-// or nil.
-func findIllegal(t *testing.T, model porcupine.Model, n int, run func() []porcupine.Operation) []porcupine.Operation {
-	t.Helper()
-	unknown := 0
+// findViolation runs w up to n times, and returns the first history that is not
+// linearizable, or nil.
+func (w workload[S]) findViolation(newSubject func() S, n int) []porcupine.Operation {
 	for range n {
-		calls := run()
-		switch porcupine.CheckOperationsTimeout(model, calls, time.Second) {
-		case porcupine.Illegal:
-			return calls
-		case porcupine.Unknown:
-			unknown++
+		if history := w.run(newSubject()); !porcupine.CheckOperations(w.model, history) {
+			return history
 		}
-	}
-	if unknown > n/20 {
-		t.Errorf("%d of %d histories took too long to check", unknown, n)
 	}
 	return nil
 }
 
-// mustExplain calls run many times. It fails the test if once no order of the calls explains their
-// results.
-func mustExplain(t *testing.T, model porcupine.Model, run func() []porcupine.Operation) {
-	t.Helper()
-	calls := findIllegal(t, model, 2000, run)
-	if calls == nil {
-		return
+// run runs w on subject and returns the history, in the order of the calls.
+func (w workload[S]) run(subject S) []porcupine.Operation {
+	var clock atomic.Int64
+	var clients []*client[S]
+	newClient := func() *client[S] {
+		c := &client[S]{id: len(clients), subject: subject, clock: &clock}
+		clients = append(clients, c)
+		return c
 	}
-	slices.SortFunc(calls, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
-	var list strings.Builder
-	for _, c := range calls {
-		fmt.Fprintf(&list, "%d %8d %8d  %s\n", c.ClientId, c.Call, c.Return, model.DescribeOperation(c.Input, c.Output))
+
+	var producers, consumers sync.WaitGroup
+	for range 1 + rand.N(maxConsumers) {
+		c := newClient()
+		consumers.Go(func() { w.consume(c) })
 	}
-	t.Errorf("no order of these calls explains their results:\nclient  from  to  call: result\n%s", &list)
+	for range numProducers {
+		c := newClient()
+		producers.Go(func() {
+			for range callsPerProducer {
+				w.produce(c)
+			}
+		})
+	}
+	producers.Wait()
+	if w.stop != nil {
+		w.stop(newClient())
+	}
+	consumers.Wait()
+
+	var history []porcupine.Operation
+	for _, c := range clients {
+		history = append(history, c.history...)
+	}
+	slices.SortFunc(history, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	return history
 }
 
-// mustFind is the opposite of mustExplain, for types that are broken.
-func mustFind(t *testing.T, model porcupine.Model, run func() []porcupine.Operation) {
-	t.Helper()
-	if findIllegal(t, model, 20000, run) == nil {
-		t.Error("the fault was not noticed")
+func (w workload[S]) format(history []porcupine.Operation) string {
+	var b strings.Builder
+	for _, op := range history {
+		fmt.Fprintf(&b, "[%3d, %3d] client %d: %s = %+v\n",
+			op.Call, op.Return, op.ClientId, op.Input.(step[S]).name, op.Output)
 	}
+	return b.String()
+}
+
+// A step is a recorded call, in a form that can be replayed on a model.
+type step[S any] struct {
+	name   string
+	replay func(model S) (result any)
+}
+
+// A client makes and records the calls of one goroutine.
+type client[S any] struct {
+	id      int
+	subject S
+	clock   *atomic.Int64
+	history []porcupine.Operation
+}
+
+// now returns a logical time that is later than all previous ones.
+func (c *client[S]) now() int64 {
+	return c.clock.Add(1)
+}
+
+// query calls f with the subject, and records the call and its result.
+func (c *client[S]) query(name string, f func(S) any) {
+	start := c.now()
+	result := f(c.subject)
+	c.record(name, start, result, f)
+}
+
+// do is like query for a call that has no result.
+func (c *client[S]) do(name string, f func(S)) {
+	c.query(name, noResult(f))
+}
+
+// record records a call that has just returned. It sometimes yields the
+// processor, so that clients interleave even on a single core.
+func (c *client[S]) record(name string, start int64, result any, replay func(S) any) {
+	c.history = append(c.history, porcupine.Operation{
+		ClientId: c.id,
+		Input:    step[S]{name: name, replay: replay},
+		Output:   result,
+		Call:     start,
+		Return:   c.now(),
+	})
+	if oneIn(2) {
+		runtime.Gosched()
+	}
+}
+
+// recordAsync records a step that the subject may take at any later time.
+func (c *client[S]) recordAsync(name string, replay func(S)) {
+	c.history = append(c.history, porcupine.Operation{
+		ClientId: c.id,
+		Input:    step[S]{name: name, replay: noResult(replay)},
+		Call:     c.now(),
+		Return:   math.MaxInt64,
+	})
+}
+
+func noResult[S any](f func(S)) func(S) any {
+	return func(s S) any {
+		f(s)
+		return nil
+	}
+}
+
+// modelOf returns a model whose state starts as the zero M. *M must implement S.
+//
+// Porcupine backtracks to earlier states, of which it has only shallow copies.
+// The methods of M must therefore not modify a slice in place; see with and
+// without.
+func modelOf[M, S any]() porcupine.Model {
+	return porcupine.Model{
+		Init: func() any { return new(M) },
+		Step: func(state, input, output any) (ok bool, next any) {
+			next = new(*state.(*M))
+			result := input.(step[S]).replay(next.(S))
+			return reflect.DeepEqual(result, output), next
+		},
+		Equal: reflect.DeepEqual,
+	}
+}
+
+// with returns a copy of s with e appended.
+func with[E any](s []E, e E) []E {
+	return append(slices.Clip(s), e)
+}
+
+// without returns a copy of s with e removed.
+func without[E comparable](s []E, e E) []E {
+	return slices.DeleteFunc(slices.Clone(s), func(other E) bool { return other == e })
+}
+
+// oneIn reports true with probability 1/n.
+func oneIn(n int) bool {
+	return rand.N(n) == 0
+}
+
+// oneOf returns a random one of choices.
+func oneOf(choices ...string) string {
+	return choices[rand.N(len(choices))]
+}
+
+// shortDelay returns a positive delay that is likely to end during a workload.
+func shortDelay() time.Duration {
+	return 1 + rand.N(50*time.Microsecond)
+}
+
+// shortContext returns a context whose expiry races with the other clients.
+func shortContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), shortDelay())
 }

@@ -1,52 +1,198 @@
-package verify
+package linearizability
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
-	"strings"
+	"slices"
 	"testing"
 	"time"
-
-	"github.com/anishathalye/porcupine"
 
 	"example.com/typedqueue"
 )
 
-// A queue is a DelayingQueue or its model.
+func TestDelayingQueueIsLinearizable(t *testing.T) {
+	delayingWorkload.checkLinearizable(t, newQueue)
+}
+
+func TestRateLimitingQueueIsLinearizable(t *testing.T) {
+	retryWorkload.checkLinearizable(t, newQueue)
+}
+
+// A queue is a RateLimitingQueue or its model.
 type queue interface {
 	Add(item int)
 	AddAll(items ...int)
 	AddAfter(item int, delay time.Duration)
+	AddRateLimited(item int)
+	Forget(item int)
+	NumRequeues(item int) int
+	Cancel(item int) bool
 	GetContext(ctx context.Context) (int, error)
 	TryGet() (item int, ok bool)
 	Done(item int)
-	Cancel(item int) bool
 	Pause() (resume func())
 	Len() int
-	Waiting() int
+	Stats() typedqueue.Stats
 	ShutDown()
 }
 
-const items = 4 // 0 to 3
+const (
+	numItems         = 3
+	immediateRetries = 2         // further failures back off for longDelay
+	longDelay        = time.Hour // outlasts the test
+)
 
-// queueModel is the textbook queue, plus items that will be added later, and runs that are cancelled.
+func newQueue() queue {
+	return &typedqueue.RateLimitingQueue[int]{
+		Limiter: typedqueue.NewItemFastSlowRateLimiter[int](0, longDelay, immediateRetries),
+	}
+}
+
+// delayingWorkload uses only the methods of Queue and DelayingQueue.
+var delayingWorkload = workload[queue]{
+	model: modelOf[queueModel, queue](),
+	produce: func(c *client[queue]) {
+		method := oneOf("Add", "AddAll", "AddAfter", "Cancel", "TryGet", "Done", "Pause", "Len", "Stats")
+		callQueue(c, method, rand.N(numItems))
+	},
+	consume: func(c *client[queue]) {
+		work(c, func(int) {})
+	},
+	stop: func(c *client[queue]) { c.do("ShutDown()", queue.ShutDown) },
+}
+
+// retryWorkload races the methods that use an item's failure count.
+var retryWorkload = workload[queue]{
+	model: modelOf[queueModel, queue](),
+	produce: func(c *client[queue]) {
+		method := oneOf("Add", "AddRateLimited", "Forget", "NumRequeues", "Cancel", "Stats")
+		callQueue(c, method, rand.N(numItems))
+	},
+	consume: func(c *client[queue]) {
+		work(c, func(item int) { callQueue(c, oneOf("AddRateLimited", "Forget"), item) })
+	},
+	stop: func(c *client[queue]) { c.do("ShutDown()", queue.ShutDown) },
+}
+
+// callQueue calls and records the named method.
+func callQueue(c *client[queue], method string, item int) {
+	name := fmt.Sprintf("%s(%d)", method, item)
+	switch method {
+	case "Add":
+		c.do(name, func(q queue) { q.Add(item) })
+	case "AddAll":
+		other := rand.N(numItems)
+		c.do(fmt.Sprintf("AddAll(%d, %d)", item, other), func(q queue) { q.AddAll(item, other) })
+	case "AddAfter":
+		addAfter(c, item)
+	case "AddRateLimited":
+		c.do(name, func(q queue) { q.AddRateLimited(item) })
+	case "Forget":
+		c.do(name, func(q queue) { q.Forget(item) })
+	case "NumRequeues":
+		c.query(name, func(q queue) any { return q.NumRequeues(item) })
+	case "Cancel":
+		c.query(name, func(q queue) any { return q.Cancel(item) })
+	case "TryGet":
+		c.query("TryGet()", func(q queue) any { return tuple(q.TryGet()) })
+	case "Done":
+		c.do(name, func(q queue) { q.Done(item) })
+	case "Pause":
+		pauseAndResume(c)
+	case "Len":
+		c.query("Len()", func(q queue) any { return q.Len() })
+	case "Stats":
+		c.query("Stats().{Ready, Processing, Delayed, Scheduled, Failing}", func(q queue) any {
+			s := q.Stats()
+			return tuple(s.Ready, s.Processing, s.Delayed, s.Scheduled, s.Failing)
+		})
+	default:
+		panic("unknown method " + method)
+	}
+}
+
+// tuple combines several results into one.
+func tuple(results ...any) []any {
+	return results
+}
+
+// addAfter schedules item for either during or after the workload.
+func addAfter(c *client[queue], item int) {
+	delay := longDelay
+	if oneIn(2) {
+		delay = shortDelay()
+		c.recordAsync(fmt.Sprintf("timer(%d)", item), func(q queue) { q.(*queueModel).expire(item) })
+	}
+	c.do(fmt.Sprintf("AddAfter(%d, %v)", item, delay), func(q queue) { q.AddAfter(item, delay) })
+}
+
+func pauseAndResume(c *client[queue]) {
+	start := c.now()
+	resume := c.subject.Pause()
+	c.record("Pause()", start, nil, noResult(func(q queue) { q.Pause() }))
+
+	start = c.now()
+	resume()
+	c.record("resume()", start, nil, noResult(func(q queue) { q.(*queueModel).resume() }))
+}
+
+// work runs a worker's loop until the queue is shut down.
+func work(c *client[queue], process func(item int)) {
+	replayGet := func(q queue) any { return tuple(q.GetContext(context.Background())) }
+	for {
+		ctx, cancel := shortContext()
+		start := c.now()
+		item, err := c.subject.GetContext(ctx)
+		cancel()
+		if errors.Is(err, context.DeadlineExceeded) {
+			continue // not recorded, because it must have had no effect
+		}
+		c.record("GetContext()", start, tuple(item, err), replayGet)
+		if err != nil {
+			return
+		}
+
+		process(item)
+		callQueue(c, "Done", item)
+	}
+}
+
+// errWouldBlock is a model's result for a call that cannot return yet. It
+// matches no real result, which forces the call to be ordered elsewhere.
+var errWouldBlock = errors.New("would block")
+
+// A queueModel is the sequential specification of the queue from newQueue.
 type queueModel struct {
-	ready                                 string // a digit per item
-	dirty, processing, planned, cancelled [items]bool
-	pauses                                int
-	closed                                bool
+	items    [numItems]itemState
+	ready    []int
+	pauses   int
+	shutDown bool
+}
+
+type itemState struct {
+	dirty      bool
+	processing bool
+	canceled   bool // during the attempt in flight
+	scheduled  bool
+	inBackoff  bool
+	failures   int
+}
+
+func (m *queueModel) enqueueIfReady(item int) {
+	s := m.items[item]
+	if s.dirty && !s.processing && !s.inBackoff && !slices.Contains(m.ready, item) {
+		m.ready = with(m.ready, item)
+	}
 }
 
 func (m *queueModel) Add(item int) {
-	if m.closed {
-		return
+	if !m.shutDown {
+		m.items[item].dirty = true
+		m.enqueueIfReady(item)
 	}
-	if !m.dirty[item] && !m.processing[item] {
-		m.ready += fmt.Sprint(item)
-	}
-	m.dirty[item], m.cancelled[item] = true, false
 }
 
 func (m *queueModel) AddAll(items ...int) {
@@ -55,223 +201,168 @@ func (m *queueModel) AddAll(items ...int) {
 	}
 }
 
-func (m *queueModel) AddAfter(item int, _ time.Duration) { m.planned[item] = !m.closed }
+func (m *queueModel) AddAfter(item int, _ time.Duration) {
+	m.items[item].scheduled = true
+}
 
-// comeDue adds item if that is planned. The timer of the real queue does that.
-func (m *queueModel) comeDue(item int) {
-	if m.planned[item] {
-		m.planned[item] = false
+// expire does the work of the real queue's timer.
+func (m *queueModel) expire(item int) {
+	if m.items[item].scheduled {
+		m.items[item].scheduled = false
 		m.Add(item)
 	}
 }
 
-// errBlocked says that a call would block in this state of the model. No real queue returns it.
-var errBlocked = errors.New("blocked")
+func (m *queueModel) AddRateLimited(item int) {
+	s := &m.items[item]
+	if waiting := s.dirty && !s.processing; waiting || s.canceled {
+		return
+	}
+	s.failures++
+	if s.failures > immediateRetries || m.shutDown {
+		s.inBackoff = true
+	}
+	m.Add(item)
+}
+
+func (m *queueModel) Forget(item int) {
+	m.items[item].failures = 0
+}
+
+func (m *queueModel) NumRequeues(item int) int {
+	return m.items[item].failures
+}
+
+func (m *queueModel) Cancel(item int) bool {
+	old := m.items[item]
+	m.items[item] = itemState{processing: old.processing, canceled: old.processing}
+	m.ready = without(m.ready, item)
+	return old.dirty || old.scheduled || (old.processing && !old.canceled)
+}
 
 func (m *queueModel) GetContext(context.Context) (int, error) {
-	item, ok := m.TryGet()
-	switch {
-	case ok:
+	if item, ok := m.TryGet(); ok {
 		return item, nil
-	case m.closed && m.ready == "":
+	}
+	if m.shutDown && len(m.ready) == 0 {
 		return 0, typedqueue.ErrShutDown
 	}
-	return 0, errBlocked
+	return 0, errWouldBlock
 }
 
 func (m *queueModel) TryGet() (item int, ok bool) {
-	if m.ready == "" || m.pauses > 0 {
+	if len(m.ready) == 0 || m.pauses > 0 {
 		return 0, false
 	}
-	item, m.ready = int(m.ready[0]-'0'), m.ready[1:]
-	m.dirty[item], m.processing[item] = false, true
+	item = m.ready[0]
+	m.ready = m.ready[1:]
+	m.items[item].dirty = false
+	m.items[item].processing = true
 	return item, true
 }
 
 func (m *queueModel) Done(item int) {
-	if m.processing[item] && m.dirty[item] {
-		m.ready += fmt.Sprint(item)
-	}
-	m.processing[item], m.cancelled[item] = false, false
-}
-
-func (m *queueModel) Cancel(item int) bool {
-	changed := m.dirty[item] || m.planned[item] || m.processing[item] && !m.cancelled[item]
-	m.ready = strings.ReplaceAll(m.ready, fmt.Sprint(item), "")
-	m.dirty[item], m.planned[item], m.cancelled[item] = false, false, m.processing[item]
-	return changed
+	m.items[item].processing = false
+	m.items[item].canceled = false
+	m.enqueueIfReady(item)
 }
 
 func (m *queueModel) Pause() (resume func()) {
 	m.pauses++
-	return nil // the test calls resume on the model
+	return m.resume
 }
 
-func (m *queueModel) resume() { m.pauses-- }
+func (m *queueModel) resume()   { m.pauses-- }
+func (m *queueModel) Len() int  { return len(m.ready) }
+func (m *queueModel) ShutDown() { m.shutDown = true }
 
-func (m *queueModel) Len() int { return len(m.ready) }
-
-func (m *queueModel) Waiting() (n int) {
-	for _, planned := range m.planned {
-		if planned {
-			n++
+func (m *queueModel) Stats() typedqueue.Stats {
+	stats := typedqueue.Stats{Ready: len(m.ready)}
+	for _, s := range m.items {
+		if s.processing {
+			stats.Processing++
+		} else if s.inBackoff {
+			stats.Delayed++
+		}
+		if s.scheduled {
+			stats.Scheduled++
+		}
+		if s.failures > 0 {
+			stats.Failing++
 		}
 	}
-	return n
+	return stats
 }
 
-func (m *queueModel) ShutDown() {
-	m.closed = true
-	m.planned = [items]bool{}
+func TestQueueMutantsAreCaught(t *testing.T) {
+	delayingWorkload.checkCatches(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
+	delayingWorkload.checkCatches(t, func() queue { return lossyDone{queue: newQueue()} })
+	delayingWorkload.checkCatches(t, func() queue { return lossyGet{queue: newQueue()} })
+	delayingWorkload.checkCatches(t, func() queue { return unschedulingAdd{queue: newQueue()} })
+	delayingWorkload.checkCatches(t, func() queue { return ignoredPause{queue: newQueue()} })
+	delayingWorkload.checkCatches(t, func() queue { return earlyAddAfter{queue: newQueue()} })
+	retryWorkload.checkCatches(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
 }
 
-// got is the result of a call that hands out an item.
-type got struct {
-	item   int
-	status any // the error or bool that the call also returned
-}
+// nonAtomicAddAll adds the items one at a time.
+type nonAtomicAddAll struct{ queue }
 
-func get(q queue) any {
-	item, err := q.GetContext(context.Background())
-	return got{item, err}
-}
-
-// produce makes calls that do not wait.
-func produce(c *client[queue]) {
-	for range 15 {
-		item, other := c.IntN(items), c.IntN(items)
-		switch c.IntN(11) {
-		case 0:
-			c.do(fmt.Sprintf("AddAll(%d, %d)", item, other), func(q queue) any { q.AddAll(item, other); return nil })
-		case 1:
-			addAfter(c, item, time.Hour)
-		case 2:
-			addAfter(c, item, time.Duration(c.IntN(20))*time.Microsecond+1)
-		case 3:
-			c.do(fmt.Sprintf("Cancel(%d)", item), func(q queue) any { return q.Cancel(item) })
-		case 4:
-			c.do("Len()", func(q queue) any { return q.Len() })
-		case 5:
-			c.do("Waiting()", func(q queue) any { return q.Waiting() })
-		case 6:
-			c.do(fmt.Sprintf("Done(%d)", item), func(q queue) any { q.Done(item); return nil }) // even if another client has it
-		case 7:
-			c.do("TryGet()", func(q queue) any { item, ok := q.TryGet(); return got{item, ok} })
-		case 8:
-			pause(c)
-		default:
-			c.do(fmt.Sprintf("Add(%d)", item), func(q queue) any { q.Add(item); return nil })
-		}
-	}
-}
-
-// addAfter also records that the item comes due: after delay at the earliest, but maybe much later.
-func addAfter(c *client[queue], item int, delay time.Duration) {
-	began := c.now()
-	c.do(fmt.Sprintf("AddAfter(%d, %v)", item, delay), func(q queue) any { q.AddAfter(item, delay); return nil })
-	if delay < time.Hour {
-		c.record(fmt.Sprintf("%d is due", item), began+int64(delay), nil, func(q queue) any { q.(*queueModel).comeDue(item); return nil })
-		c.calls[len(c.calls)-1].Return = int64(time.Hour)
-	}
-}
-
-func pause(c *client[queue]) {
-	began := c.now()
-	resume := c.real.Pause()
-	c.record("Pause()", began, nil, func(q queue) any { q.Pause(); return nil })
-	runtime.Gosched()
-	began = c.now()
-	resume()
-	c.record("resume()", began, nil, func(q queue) any { q.(*queueModel).resume(); return nil })
-}
-
-// work handles items until the queue is shut down. Many of its calls give up after a moment.
-func work(c *client[queue]) {
-	for {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.IntN(50))*time.Microsecond)
-		began := c.now()
-		item, err := c.real.GetContext(ctx)
-		cancel()
-		if errors.Is(err, context.DeadlineExceeded) {
-			continue // this call must have had no effect
-		}
-		c.record("GetContext()", began, got{item, err}, get)
-		if err != nil {
-			return
-		}
-		runtime.Gosched()
-		c.do(fmt.Sprintf("Done(%d)", item), func(q queue) any { q.Done(item); return nil })
-	}
-}
-
-func runQueue(q queue) []porcupine.Operation { return run(q, produce, work, shutDown) }
-
-func TestQueueLinearizable(t *testing.T) {
-	mustExplain(t, modelOf[queueModel, queue](), func() []porcupine.Operation {
-		return runQueue(new(typedqueue.DelayingQueue[int]))
-	})
-}
-
-type sound = typedqueue.DelayingQueue[int]
-
-type addsAllOneByOne struct{ sound }
-
-func (q *addsAllOneByOne) AddAll(items ...int) {
+func (q nonAtomicAddAll) AddAll(items ...int) {
 	for _, item := range items {
 		q.Add(item)
 		runtime.Gosched()
 	}
 }
 
-type forgetsAddsWhileProcessing struct{ sound }
+// lossyDone loses an Add that was made during the attempt.
+type lossyDone struct{ queue }
 
-func (q *forgetsAddsWhileProcessing) Done(item int) {
+func (q lossyDone) Done(item int) {
 	q.Cancel(item)
-	q.sound.Done(item)
+	q.queue.Done(item)
 }
 
-type losesItemsOfLateGetters struct{ sound }
+// lossyGet loses the item if the context expires as the call returns.
+type lossyGet struct{ queue }
 
-func (q *losesItemsOfLateGetters) GetContext(ctx context.Context) (int, error) {
-	item, err := q.sound.GetContext(ctx)
+func (q lossyGet) GetContext(ctx context.Context) (int, error) {
+	item, err := q.queue.GetContext(ctx)
 	runtime.Gosched()
-	if ctx.Err() != nil {
+	if err == nil && ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	return item, err
 }
 
-type dropsPlansOnAdd struct{ sound }
+// unschedulingAdd drops the item's scheduled addition if the queue is idle.
+type unschedulingAdd struct{ queue }
 
-func (q *dropsPlansOnAdd) Add(item int) {
-	now := q.Snapshot()
-	if len(now.Ready)+len(now.Processing) == 0 {
+func (q unschedulingAdd) Add(item int) {
+	if s := q.Stats(); s.Ready == 0 && s.Processing == 0 {
 		q.Cancel(item)
 	}
-	q.sound.Add(item)
+	q.queue.Add(item)
 }
 
-type ignoresPauses struct{ sound }
+// ignoredPause keeps delivering while it is paused.
+type ignoredPause struct{ queue }
 
-func (q *ignoresPauses) Pause() (resume func()) { return func() {} }
+func (ignoredPause) Pause() (resume func()) { return func() {} }
 
-type comesDueEarly struct{ sound }
+// earlyAddAfter shortens long delays.
+type earlyAddAfter struct{ queue }
 
-func (q *comesDueEarly) AddAfter(item int, delay time.Duration) {
-	q.sound.AddAfter(item, min(delay, time.Microsecond))
+func (q earlyAddAfter) AddAfter(item int, delay time.Duration) {
+	q.queue.AddAfter(item, min(delay, time.Microsecond))
 }
 
-func TestBrokenQueues(t *testing.T) {
-	for _, broken := range []func() queue{
-		func() queue { return new(addsAllOneByOne) },
-		func() queue { return new(forgetsAddsWhileProcessing) },
-		func() queue { return new(losesItemsOfLateGetters) },
-		func() queue { return new(dropsPlansOnAdd) },
-		func() queue { return new(ignoresPauses) },
-		func() queue { return new(comesDueEarly) },
-	} {
-		t.Run(fmt.Sprintf("%T", broken()), func(t *testing.T) {
-			mustFind(t, modelOf[queueModel, queue](), func() []porcupine.Operation { return runQueue(broken()) })
-		})
-	}
+// nonAtomicCancel resets the failure count in a second critical section, which
+// can erase a newer failure. No sequential test could detect that.
+type nonAtomicCancel struct{ queue }
+
+func (q nonAtomicCancel) Cancel(item int) bool {
+	canceled := q.queue.Cancel(item)
+	runtime.Gosched()
+	q.Forget(item)
+	return canceled
 }

@@ -1,115 +1,142 @@
-package verify
+package linearizability
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"testing"
-
-	"github.com/anishathalye/porcupine"
 
 	"example.com/typedqueue"
 )
 
-// A store is a Store with an Index of the objects whose versions are odd, or a model of both.
-type store interface {
-	typedqueue.Sink[object]
-	DeleteKey(key int)
-	all() versions
-	odd() versions
+func TestStoreIsLinearizable(t *testing.T) {
+	storeWorkload.checkLinearizable(t, func() store { return newIndexedStore() })
 }
 
-// versions has the content of a store: for each key a version from 1 to 9, or 0 if there is none.
-type versions [keys]int
+const (
+	numKeys    = 3
+	maxVersion = 100
+)
 
-func versionsOf(objs []object) (v versions) {
-	for _, o := range objs {
-		v[o.key] = o.version
+// An object is an element of a Store, FIFO or DeltaFIFO. Versions start at 1.
+type object struct{ key, version int }
+
+func keyOf(obj object) int { return obj.key }
+
+func isOdd(version int) bool { return version%2 == 1 }
+
+// A writer has the methods that modify a Store, FIFO or DeltaFIFO.
+type writer interface {
+	typedqueue.Sink[object]
+	DeleteKey(key int)
+}
+
+// write makes and records a random write.
+func write[W writer](c *client[W]) {
+	obj := object{key: rand.N(numKeys), version: 1 + rand.N(maxVersion)}
+	switch oneOf("Add", "Update", "Delete", "DeleteKey", "Replace") {
+	case "Add":
+		c.do(fmt.Sprintf("Add(%v)", obj), func(w W) { w.Add(obj) })
+	case "Update":
+		c.do(fmt.Sprintf("Update(%v)", obj), func(w W) { w.Update(obj) })
+	case "Delete":
+		c.do(fmt.Sprintf("Delete(%v)", obj), func(w W) { w.Delete(obj) })
+	case "DeleteKey":
+		c.do(fmt.Sprintf("DeleteKey(%d)", obj.key), func(w W) { w.DeleteKey(obj.key) })
+	case "Replace":
+		// Omit only one key: the order of several tombstones is unspecified.
+		objs := []object{obj, {key: (obj.key + 1) % numKeys, version: obj.version}}
+		c.do(fmt.Sprintf("Replace(%v)", objs), func(w W) { w.Replace(objs) })
+	}
+}
+
+// A store is an indexedStore or its model.
+type store interface {
+	writer
+	listAll() versions
+	listOdd() versions
+}
+
+// versions holds the version of each key, or 0 for a key that is absent.
+type versions [numKeys]int
+
+func versionsOf(objs []object) versions {
+	var v versions
+	for _, obj := range objs {
+		v[obj.key] = obj.version
 	}
 	return v
 }
 
-type realStore struct {
+var storeWorkload = workload[store]{
+	model:   modelOf[storeModel, store](),
+	produce: write[store],
+	consume: func(c *client[store]) {
+		for range callsPerProducer / 2 {
+			c.query("List()", func(s store) any { return s.listAll() })
+			c.query("Index.Get(odd)", func(s store) any { return s.listOdd() })
+		}
+	},
+}
+
+// An indexedStore is a Store with an Index on whether the version is odd.
+type indexedStore struct {
 	*typedqueue.Store[int, object]
-	isOdd *typedqueue.Index[bool, int, object]
+	odd *typedqueue.Index[bool, int, object]
 }
 
-func newStore() *realStore {
+func newIndexedStore() indexedStore {
 	s := typedqueue.NewStore(keyOf)
-	return &realStore{s, typedqueue.NewIndex(s, func(o object) []bool { return []bool{o.version%2 == 1} })}
+	odd := typedqueue.NewIndex(s, func(obj object) []bool { return []bool{isOdd(obj.version)} })
+	return indexedStore{Store: s, odd: odd}
 }
 
-func (s *realStore) all() versions { return versionsOf(s.List()) }
-func (s *realStore) odd() versions { return versionsOf(s.isOdd.Get(true)) }
+func (s indexedStore) listAll() versions { return versionsOf(s.List()) }
+func (s indexedStore) listOdd() versions { return versionsOf(s.odd.Get(true)) }
 
-type storeModel struct{ versions }
+// A storeModel is the sequential specification of an indexedStore.
+type storeModel struct{ versions versions }
 
-func (m *storeModel) Add(o object)          { m.versions[o.key] = o.version }
-func (m *storeModel) Update(o object)       { m.Add(o) }
-func (m *storeModel) Delete(o object)       { m.DeleteKey(o.key) }
+func (m *storeModel) Add(obj object)        { m.versions[obj.key] = obj.version }
+func (m *storeModel) Update(obj object)     { m.Add(obj) }
+func (m *storeModel) Delete(obj object)     { m.DeleteKey(obj.key) }
 func (m *storeModel) DeleteKey(key int)     { m.versions[key] = 0 }
 func (m *storeModel) Replace(objs []object) { m.versions = versionsOf(objs) }
-func (m *storeModel) all() versions         { return m.versions }
+func (m *storeModel) listAll() versions     { return m.versions }
 
-func (m *storeModel) odd() (odd versions) {
+func (m *storeModel) listOdd() versions {
+	var odd versions
 	for key, version := range m.versions {
-		odd[key] = version * (version % 2)
+		if isOdd(version) {
+			odd[key] = version
+		}
 	}
 	return odd
 }
 
-func change(c *client[store]) {
-	for range 10 {
-		o := object{c.IntN(keys), 1 + c.IntN(9)}
-		switch c.IntN(4) {
-		case 0:
-			c.do(fmt.Sprintf("DeleteKey(%d)", o.key), func(s store) any { s.DeleteKey(o.key); return nil })
-		case 1:
-			list := []object{o, {(o.key + 1) % keys, 1 + c.IntN(9)}}
-			c.do(fmt.Sprint("Replace", list), func(s store) any { s.Replace(list); return nil })
-		default:
-			c.do(fmt.Sprint("Add", o), func(s store) any { s.Add(o); return nil })
-		}
+func TestStoreMutantsAreCaught(t *testing.T) {
+	storeWorkload.checkCatches(t, func() store { return nonAtomicReplace{store: newIndexedStore()} })
+	storeWorkload.checkCatches(t, func() store { return nonAtomicLookup{indexedStore: newIndexedStore()} })
+}
+
+// nonAtomicReplace empties the store before it stores the new objects.
+type nonAtomicReplace struct{ store }
+
+func (s nonAtomicReplace) Replace(objs []object) {
+	s.store.Replace(nil)
+	runtime.Gosched()
+	s.store.Replace(objs)
+}
+
+// nonAtomicLookup reads the index and the objects in separate critical sections.
+type nonAtomicLookup struct{ indexedStore }
+
+func (s nonAtomicLookup) listOdd() versions {
+	var odd versions
+	for _, key := range s.odd.Keys(true) {
 		runtime.Gosched()
+		obj, _ := s.Get(key)
+		odd[key] = obj.version
 	}
-}
-
-func read(c *client[store]) {
-	for range 10 {
-		c.do("List()", func(s store) any { return s.all() })
-		runtime.Gosched()
-		c.do("Index.Get(odd)", func(s store) any { return s.odd() })
-	}
-}
-
-func runStore(s store) []porcupine.Operation { return run(s, change, read, read) }
-
-func TestStoreLinearizable(t *testing.T) {
-	mustExplain(t, modelOf[storeModel, store](), func() []porcupine.Operation { return runStore(newStore()) })
-}
-
-type replacesOneByOne struct{ *realStore }
-
-func (s replacesOneByOne) Replace(objs []object) {
-	s.realStore.Replace(nil)
-	for _, o := range objs {
-		runtime.Gosched()
-		s.Add(o)
-	}
-}
-
-type getsAfterTheIndex struct{ *realStore }
-
-func (s getsAfterTheIndex) odd() (v versions) {
-	for _, key := range s.isOdd.Keys(true) {
-		runtime.Gosched()
-		o, _ := s.Get(key)
-		v[key] = o.version
-	}
-	return v
-}
-
-func TestBrokenStores(t *testing.T) {
-	model := modelOf[storeModel, store]()
-	mustFind(t, model, func() []porcupine.Operation { return runStore(replacesOneByOne{newStore()}) })
-	mustFind(t, model, func() []porcupine.Operation { return runStore(getsAfterTheIndex{newStore()}) })
+	return odd
 }
