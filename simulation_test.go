@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"sync"
 	"testing/synctest"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 const (
 	numSimItems    = 5
 	numSimGroups   = 2
+	maxSimWorkers  = 5
 	maxSimPriority = 1
 	maxSimDelay    = 4 * time.Second
 )
@@ -185,29 +185,34 @@ func simulate(t *rapid.T, config simConfig) simResult {
 	return sim
 }
 
-// A simulator makes calls on a queue. It records each call before making it, so
-// that causes precede their effects.
+// A simulator makes calls on a queue and records them.
 type simulator struct {
-	config  simConfig
-	queue   RateLimitingQueue[int]
-	resumes []func() // one for each pause in effect
-
-	// mu orders the writes of a Runner's workers to the fields below. The
-	// actions need no lock, because they use those fields only while all
-	// workers are blocked.
-	mu       sync.Mutex
+	config   simConfig
+	queue    RateLimitingQueue[int]
 	events   []simEvent
 	inFlight map[int]*simAttempt
+	started  chan *simAttempt // a Runner's attempts that are not recorded yet
+	resumes  []func()         // one for each pause in effect
 }
 
 // A simAttempt is an attempt in flight.
 type simAttempt struct {
+	item     int
+	start    time.Duration
 	canceled bool
 	result   chan error // what a Runner's call is to return
 }
 
+func newSimAttempt(item int) *simAttempt {
+	return &simAttempt{item: item, start: elapsed(), result: make(chan error)}
+}
+
 func newSimulator(config simConfig) *simulator {
-	s := &simulator{config: config, inFlight: make(map[int]*simAttempt)}
+	s := &simulator{
+		config:   config,
+		inFlight: make(map[int]*simAttempt),
+		started:  make(chan *simAttempt, maxSimWorkers),
+	}
 	s.queue.Limiter = fixedBackoff[int](config.backoff)
 	s.queue.MinInterval = config.minInterval
 	s.queue.RetryOnAdd = config.retryOnAdd
@@ -236,7 +241,7 @@ func (s *simulator) actions() map[string]func(*rapid.T) {
 	delete(actions, string(s.config.omit))
 
 	// Repeat runs the unnamed action before and after each of the others.
-	actions[""] = func(*rapid.T) { synctest.Wait() }
+	actions[""] = func(*rapid.T) { s.waitForWorkers() }
 	return actions
 }
 
@@ -327,7 +332,7 @@ func (s *simulator) getUpTo(n int) {
 	}
 	for range n {
 		if item, ok := s.queue.TryGet(); ok {
-			s.startAttempt(item)
+			s.recordStart(newSimAttempt(item))
 		}
 	}
 }
@@ -361,13 +366,18 @@ func (s *simulator) drawInFlight(t *rapid.T) int {
 	return rapid.SampledFrom(slices.Sorted(maps.Keys(s.inFlight))).Draw(t, "item")
 }
 
-func (s *simulator) startAttempt(item int) *simAttempt {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// waitForWorkers waits until the queue's timer and a Runner's workers have
+// nothing left to do, and records the attempts that have started.
+func (s *simulator) waitForWorkers() {
+	synctest.Wait()
+	for range len(s.started) {
+		s.recordStart(<-s.started)
+	}
+}
 
-	s.record(simEvent{op: opGet, item: item})
-	s.inFlight[item] = &simAttempt{result: make(chan error, 1)}
-	return s.inFlight[item]
+func (s *simulator) recordStart(a *simAttempt) {
+	s.events = append(s.events, simEvent{op: opGet, item: a.item, at: a.start})
+	s.inFlight[a.item] = a
 }
 
 func (s *simulator) endAttempt(item int, err error) {
@@ -377,7 +387,7 @@ func (s *simulator) endAttempt(item int, err error) {
 
 	if s.config.useRunner {
 		a.result <- err
-		synctest.Wait()
+		s.waitForWorkers()
 		return
 	}
 	if err != nil {
@@ -392,10 +402,11 @@ func (s *simulator) endAttempt(item int, err error) {
 func (s *simulator) settle(t *rapid.T) {
 	const timeout = 10 * time.Minute
 	s.setPauses(0)
-	synctest.Wait()
+	s.waitForWorkers()
 
 	start := time.Now()
-	for lastBusy := start; time.Since(lastBusy) <= maxSimDelay; advanceTime(time.Second) {
+	lastBusy := start
+	for time.Since(lastBusy) <= maxSimDelay {
 		if time.Since(start) > timeout {
 			t.Fatalf("the queue is still delivering %v after the last addition", timeout)
 		}
@@ -404,6 +415,9 @@ func (s *simulator) settle(t *rapid.T) {
 			s.endAttempt(item, nil)
 			lastBusy = time.Now()
 		}
+
+		time.Sleep(time.Second)
+		s.waitForWorkers()
 	}
 	s.record(simEvent{op: opSettle})
 }
@@ -412,10 +426,11 @@ func (s *simulator) settle(t *rapid.T) {
 func (s *simulator) startRunner(t *rapid.T) (stop func()) {
 	r := Runner[int]{
 		Queue:   &s.queue,
-		Workers: rapid.IntRange(1, numSimItems).Draw(t, "Workers"),
+		Workers: rapid.IntRange(1, maxSimWorkers).Draw(t, "Workers"),
 		Logger:  discardLogger,
 		Process: func(ctx context.Context, item int) error {
-			a := s.startAttempt(item)
+			a := newSimAttempt(item)
+			s.started <- a
 			select {
 			case err := <-a.result:
 				return err
