@@ -1,0 +1,223 @@
+package typedqueue
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRunnerLogsFailuresAtPowersOfTwoAndDiscard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](errDiskFull)
+		r.MaxAttempts = 6
+		r.OnFailure = func(Failure[string]) {} // must not replace logging
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=WARN msg="typedqueue: attempt failed" item=a err="disk full" attempt=1 retryIn=1s`,
+			`level=WARN msg="typedqueue: attempt failed" item=a err="disk full" attempt=2 retryIn=2s`,
+			`level=WARN msg="typedqueue: attempt failed" item=a err="disk full" attempt=4 retryIn=8s`,
+			`level=ERROR msg="typedqueue: item discarded" item=a err="disk full" attempt=6`,
+		})
+	})
+}
+
+func TestRunnerLogsPostponementsAtPowersOfTwo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const attemptsPerDay = 24 * 60 * 60
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](RetryAfter(time.Second, errDiskFull))
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, 24*time.Hour-time.Millisecond)
+		checkEqual(t, "Postponed", r.Queue.Stats().Postponed, attemptsPerDay)
+
+		const prefix = `level=WARN msg="typedqueue: attempt postponed" item=a err="disk full"`
+		var want []string
+		for attempt := 1; attempt <= attemptsPerDay; attempt *= 2 {
+			want = append(want, fmt.Sprintf("%s attempt=%d retryIn=1s", prefix, attempt))
+		}
+		checkEqual(t, "log", log.lines(), want)
+	})
+}
+
+func TestRunnerLogsNothingOnSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{results: []error{RequeueAfter(time.Second)}}
+		r := newTestRunner("a")
+		r.Process = backend.call
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), nil)
+	})
+}
+
+func TestRunnerUsesDefaultLogger(t *testing.T) {
+	var log logRecorder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(log.logger().With("queue", "jobs"))
+
+	r := newTestRunner("a")
+	r.Process = alwaysReturn[string](Terminal(errDiskFull))
+	r.Logger = nil
+
+	r.RunUntilIdle(t.Context())
+	checkEqual(t, "log", log.lines(), []string{
+		`level=ERROR msg="typedqueue: item discarded" queue=jobs item=a err="disk full" attempt=1`,
+	})
+}
+
+func TestRunnerLogsEveryPanic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const numPanics = 6
+		r := newTestRunner("a")
+		r.Process = func(_ context.Context, item string) error {
+			// The last panic must be logged even though its result is ignored.
+			if r.Queue.NumRequeues(item) == numPanics-1 {
+				r.Queue.Cancel(item)
+			}
+			panic("boom")
+		}
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "number of log lines", len(log.lines()), numPanics)
+		const want = `level=ERROR msg="typedqueue: attempt panicked" item=a err="panic: boom`
+		for _, line := range log.lines() {
+			if !strings.HasPrefix(line, want) {
+				t.Errorf("log line = %q, want prefix %q", line, want)
+			}
+		}
+	})
+}
+
+// The run's deadline passes at 1s, and the call returns at 3s.
+func TestStoppingRunnerLogsOnlyRealErrors(t *testing.T) {
+	const (
+		short = time.Second
+		long  = 30 * time.Second
+	)
+	tests := []struct {
+		name    string
+		grace   time.Duration
+		result  error
+		wantLog bool
+	}{
+		{name: "error during grace period", grace: long, result: errDiskFull, wantLog: true},
+		{name: "error after grace period", grace: short, result: errDiskFull, wantLog: true},
+		{name: "error without grace period", result: errDiskFull, wantLog: true},
+		{name: "backend's deadline", grace: long, result: context.DeadlineExceeded, wantLog: true},
+		{name: "backend's cancellation", grace: long, result: context.Canceled, wantLog: true},
+		{name: "canceled after grace period", grace: short, result: wrapError(context.Canceled)},
+		{name: "canceled without grace period", result: context.Canceled},
+		{name: "cause of the cancellation", grace: short, result: context.DeadlineExceeded},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{latency: 3 * time.Second, results: []error{tt.result}}
+			r := newTestRunner("a")
+			r.Process = backend.call
+			r.GracePeriod = tt.grace
+			r.MaxAttempts = 1
+			log := recordRunnerLog(r)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+
+			checkIncomplete(t, r.RunUntilIdle(ctx), IncompleteError[string]{
+				Remaining: []string{"a"},
+				Cause:     context.DeadlineExceeded,
+			})
+
+			const format = `level=WARN msg="typedqueue: attempt failed while stopping" item=a err=%q`
+			var want []string
+			if tt.wantLog {
+				want = append(want, fmt.Sprintf(format, tt.result))
+			}
+			checkEqual(t, "log", log.lines(), want)
+		})
+	}
+}
+
+func TestRunnerLogsEachSlowCallOnceWhileItRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// Each item is the duration of its call.
+		r := newTestRunner(30*time.Second, time.Minute, time.Hour, 2*time.Hour)
+		r.Process = func(_ context.Context, d time.Duration) error {
+			time.Sleep(d)
+			return nil
+		}
+		log := recordRunnerLog(r)
+		want := []string{
+			`level=WARN msg="typedqueue: attempt is still running" item=1h0m0s after=1m0s`,
+			`level=WARN msg="typedqueue: attempt is still running" item=2h0m0s after=1m0s`,
+		}
+		go r.Run(t.Context())
+
+		advanceTime(150 * time.Second)
+		checkEqual(t, "log one minute into the third call", log.lines(), nil)
+
+		advanceTime(time.Second)
+		checkEqual(t, "log a second later", log.lines(), want[:1])
+
+		advanceTime(24 * time.Hour)
+		checkEqual(t, "final log", log.lines(), want)
+	})
+}
+
+func TestBatchLogNamesAllItemsOnlyOnDiscard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner(numberedItems(12)...)
+		r.ProcessBatch = alwaysReturn[[]int](errDiskFull)
+		r.BatchSize = 12
+		r.MaxAttempts = 2
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=WARN msg="typedqueue: attempt failed" count=12 ` +
+				`items="[0 1 2 3 4 5 6 7 8 9]" err="disk full" attempt=1 retryIn=1s`,
+			`level=ERROR msg="typedqueue: item discarded" count=12 ` +
+				`items="[0 1 2 3 4 5 6 7 8 9 10 11]" err="disk full" attempt=2`,
+		})
+	})
+}
+
+func TestItemErrorsAreLoggedIndividually(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a", "b", "c")
+		errs := ItemErrors[string]{"a": errTest, "b": errDiskFull, "stray": errDiskFull}
+		r.ProcessBatch = alwaysReturn[[]string](errs)
+		r.BatchSize = 3
+		r.MaxAttempts = 1
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=ERROR msg="typedqueue: error for an item that is not in the batch" ` +
+				`item=stray err="disk full"`,
+			`level=ERROR msg="typedqueue: item discarded" item=a err="test error" attempt=1`,
+			`level=ERROR msg="typedqueue: item discarded" item=b err="disk full" attempt=1`,
+		})
+	})
+}
+
+func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[string]()
+		r.Process = alwaysReturn[string](nil)
+		log := recordRunnerLog(r)
+		informerListingAfter(0, "a").Feed(r.Queue)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=WARN msg="typedqueue: still waiting for an informer that is not in Runner.Informers"`,
+		})
+	})
+}
