@@ -325,7 +325,8 @@ func runInformer(ctx context.Context, informer Runnable) error {
 func (p *pool[T]) resumeWhenSynced(ctx context.Context, resume func()) error {
 	for _, informer := range p.Informers {
 		if err := informer.WaitSynced(ctx); err != nil {
-			return err
+			// Once ctx is done, any error only means that we stopped waiting.
+			return cmp.Or(ctx.Err(), err)
 		}
 	}
 	resume()

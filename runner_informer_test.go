@@ -267,6 +267,16 @@ func TestRunnerCanBeStoppedBeforeInitialSync(t *testing.T) {
 			name:   "shared informer",
 			attach: func(r *Runner[string]) { informerListingAfter(time.Hour).Feed(r.Queue) },
 		},
+		{
+			name: "WaitSynced with its own error",
+			attach: func(r *Runner[string]) {
+				waitSynced := func(ctx context.Context) error {
+					<-ctx.Done()
+					return errors.New("cache did not sync")
+				}
+				r.Informers = []Runnable{fakeRunnable{run: blockUntilDone, waitSynced: waitSynced}}
+			},
+		},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name+", ShutDown", func(t *testing.T) {
