@@ -262,6 +262,13 @@ func TestGoexitEndsRunAndLosesNoItem(t *testing.T) {
 			configure:   func(r *Runner[string]) { r.Queue.OnDone = exitInHook },
 			wantFailing: 1,
 		},
+		{
+			name: "OnGet and then OnDone",
+			configure: func(r *Runner[string]) {
+				r.Queue.OnGet = exitInHook
+				r.Queue.OnDone = exitInHook
+			},
+		},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {

@@ -34,10 +34,11 @@ func (w *worker[T]) run() {
 	defer w.watchdog.stop()
 
 	catchGoexit(w.loop, func() {
-		// After the abort, loop only returns the unfinished items to the queue.
+		// After the abort, run only returns the unfinished items to the queue.
+		// That calls OnDone, which may call Goexit again.
 		w.abort(errGoexit)
 		w.interrupt()
-		w.loop()
+		w.run()
 	})
 }
 
