@@ -4,12 +4,12 @@ go 1.25.0
 
 replace example.com/typedqueue => ../..
 
-// These are the oldest versions that work, so that modules that import kube can keep theirs. The newest
-// versions are in newest.mod. Test with both: go test . && go test -modfile=newest.mod .
+// These are the oldest supported versions, so that importing this module does not
+// force an upgrade. newest.mod has the newest. Test with both.
 require (
 	example.com/typedqueue v0.0.0-00010101000000-000000000000
 	github.com/go-logr/logr v1.4.3
-	github.com/prometheus/client_model v0.6.2
+	github.com/prometheus/client_model v0.6.2 // indirect
 	golang.org/x/time v0.15.0
 	k8s.io/api v0.35.0
 	k8s.io/apimachinery v0.35.0
@@ -19,6 +19,8 @@ require (
 	pgregory.net/rapid v1.3.0
 	sigs.k8s.io/controller-runtime v0.23.0
 )
+
+require github.com/google/go-cmp v0.7.0
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
@@ -33,7 +35,6 @@ require (
 	github.com/go-openapi/swag v0.23.0 // indirect
 	github.com/google/btree v1.1.3 // indirect
 	github.com/google/gnostic-models v0.7.0 // indirect
-	github.com/google/go-cmp v0.7.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
 	github.com/josharian/intern v1.0.0 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect

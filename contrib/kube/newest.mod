@@ -1,4 +1,6 @@
-// This is go.mod with the newest versions of client-go and controller-runtime: go test -modfile=newest.mod .
+// This is go.mod with the newest supported client-go and controller-runtime:
+//
+//	go test -modfile=newest.mod .
 module example.com/typedqueue/contrib/kube
 
 go 1.26.0
@@ -8,7 +10,7 @@ replace example.com/typedqueue => ../..
 require (
 	example.com/typedqueue v0.0.0-00010101000000-000000000000
 	github.com/go-logr/logr v1.4.3
-	github.com/prometheus/client_model v0.6.2
+	github.com/google/go-cmp v0.7.0
 	golang.org/x/time v0.15.0
 	k8s.io/api v0.37.2
 	k8s.io/apimachinery v0.37.2
@@ -48,6 +50,7 @@ require (
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/pmezard/go-difflib v1.0.1-0.20181226105442-5d4384ee4fb2 // indirect
 	github.com/prometheus/client_golang v1.24.0 // indirect
+	github.com/prometheus/client_model v0.6.2 // indirect
 	github.com/prometheus/common v0.70.0 // indirect
 	github.com/prometheus/procfs v0.21.1 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect

@@ -1,20 +1,27 @@
-// Tryout runs the tests of a controller with typedqueue in place of client-go's work queues. It
-// changes no file of the controller.
+// Tryout runs the tests of a Kubernetes controller with typedqueue in place of
+// client-go's work queues, without modifying the controller's files.
 //
-//	tryout [-typedqueue DIR] [-informers] [arguments of go test]
-//	tryout [-typedqueue DIR] -build [arguments of go build]
+// Usage:
 //
-// It builds client-go from a patched copy, whose package util/workqueue makes its queues with
-// typedqueue. The priority queues of controller-runtime are replaced in the same way. At the end it
-// prints how many queues typedqueue has made, and how many client-go, and why. The exit code is that
-// of go.
+//	tryout [flags] [go test arguments]
+//	tryout [flags] -build [go build arguments]
+//
+// Tryout builds the module in the current directory against patched copies of
+// client-go and controller-runtime, whose constructors return typedqueue's
+// queues with RetryOnAdd set. A queue that is configured with a custom clock or
+// a custom underlying queue remains client-go's. After the tests, tryout prints
+// how many queues of each kind they created. Its exit status is that of the go
+// command.
+//
+// Run "tryout -help" for the flags.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
-	"maps"
+	"log"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -25,117 +32,146 @@ import (
 	"syscall"
 )
 
-const usage = `usage: tryout [-typedqueue DIR] [-informers] [arguments of go test]
-       tryout [-typedqueue DIR] -build [arguments of go build]
+const usage = `usage: tryout [flags] [go test arguments]
+       tryout [flags] -build [go build arguments]
 
 Tryout runs the tests of the module in the current directory with typedqueue in
-place of client-go's work queues. It changes no file of the module.
+place of client-go's work queues. It does not modify the module.
 
-  -typedqueue DIR  use this clone of typedqueue, not the one tryout was built from
-  -informers       let typedqueue's DeltaFIFO feed the informers, too
-  -build           build a program instead of running tests; to have -informers
-                   there, set TYPEDQUEUE_INFORMERS=1 when you run it
 `
 
 func main() {
+	log.SetFlags(0)
+	log.SetPrefix("tryout: ")
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	err := run(ctx, os.Args[1:])
-	if exit := new(exec.ExitError); errors.As(err, &exit) { // go has said why
+	err := run(ctx, parseArgs(os.Args[1:]))
+	stop()
+
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		// The go command has already printed the reason. Its exit code is -1 if
+		// a signal ended it.
 		os.Exit(max(exit.ExitCode(), 1))
-	} else if err != nil {
-		fmt.Fprintln(os.Stderr, "tryout:", err)
-		os.Exit(1)
+	}
+	if err != nil {
+		log.Fatal(err)
 	}
 }
 
-// options are the arguments of the command.
+// options holds the parsed command line.
 type options struct {
-	typedqueue string // the clone
-	informers  bool
-	build      bool
-	args       []string // for go
+	typedqueueDir string
+	reportFile    string
+	informers     bool
+	build         bool
+	goArgs        []string
 }
 
-func parse(args []string) (o options, help bool) {
+// parseArgs parses tryout's own flags. The first argument that is not one of
+// them starts the arguments for the go command.
+func parseArgs(args []string) options {
+	var opts options
+	flags := flag.NewFlagSet("tryout", flag.ExitOnError)
+	flags.StringVar(&opts.typedqueueDir, "typedqueue", sourceRoot(),
+		"use the clone of typedqueue in `dir`")
+	flags.StringVar(&opts.reportFile, "report", "",
+		"also write the queue counts to `file`, as JSON")
+	flags.BoolVar(&opts.informers, "informers", false,
+		"also use typedqueue's DeltaFIFO in informers\n"+
+			"(with -build, set TYPEDQUEUE_INFORMERS=1 when running the program instead)")
+	flags.BoolVar(&opts.build, "build", false,
+		"build a program instead of running tests")
+	flags.Usage = func() {
+		fmt.Fprint(flags.Output(), usage)
+		flags.PrintDefaults()
+	}
+
+	// Parse stops at a positional argument, but would reject a flag that is
+	// meant for the go command.
+	end := slices.IndexFunc(args, func(arg string) bool {
+		name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		known := flags.Lookup(name) != nil || name == "h" || name == "help"
+		return strings.HasPrefix(arg, "-") && !known
+	})
+	if end < 0 {
+		end = len(args)
+	}
+	flags.Parse(args[:end])
+	opts.goArgs = slices.Concat(flags.Args(), args[end:])
+	return opts
+}
+
+// sourceRoot returns the root of the clone that tryout was built from.
+func sourceRoot() string {
 	_, file, _, _ := runtime.Caller(0)
-	o.typedqueue = filepath.Join(filepath.Dir(file), "..", "..")
-	for o.args = args; len(o.args) > 0; o.args = o.args[1:] {
-		name, value, found := strings.Cut(strings.Replace(o.args[0], "--", "-", 1), "=")
-		switch {
-		case name == "-h" || name == "-help":
-			return o, true
-		case name == "-informers":
-			o.informers = true
-		case name == "-build":
-			o.build = true
-		case name == "-typedqueue" && found:
-			o.typedqueue = value
-		case name == "-typedqueue" && len(o.args) > 1:
-			o.args = o.args[1:]
-			o.typedqueue = o.args[0]
-		default:
-			return o, false
-		}
-	}
-	return o, false
+	return filepath.Join(filepath.Dir(file), "..", "..", "..")
 }
 
-func run(ctx context.Context, args []string) error {
-	o, help := parse(args)
-	if help {
-		fmt.Print(usage)
-		return nil
+// resolveClone checks that dir is a clone of typedqueue and returns its
+// canonical path, so that every way of naming it shares the build cache.
+func resolveClone(dir string) (string, error) {
+	if _, err := os.Stat(filepath.Join(dir, "deltafifo.go")); err != nil {
+		return "", fmt.Errorf("%s is not a clone of typedqueue; specify one with -typedqueue", dir)
 	}
-	typedqueue, err := filepath.Abs(o.typedqueue)
+	abs, err := filepath.Abs(dir)
 	if err != nil {
-		return err
+		return "", err
 	}
-	if _, err := os.Stat(filepath.Join(typedqueue, "deltafifo.go")); err != nil {
-		return fmt.Errorf("there is no typedqueue in %s: say with -typedqueue where your clone is", typedqueue)
-	}
-	gomod, modules, err := findProject(ctx)
-	if err != nil {
-		return err
-	}
-	temp, err := os.MkdirTemp("", "tryout")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(temp)
-	modfile := filepath.Join(temp, "go.mod")
-	if err := writeModfile(ctx, modfile, gomod, typedqueue, modules); err != nil {
-		return err
-	}
-	flags := []string{"-modfile=" + modfile, "-mod=mod"}
-	if o.build {
-		return goCommand(ctx, slices.Concat([]string{"build"}, flags, o.args)).Run()
-	}
-	return test(ctx, filepath.Join(temp, "made"), o.informers, append(flags, o.args...))
+	return filepath.EvalSymlinks(abs)
 }
 
-// test runs go test, and prints what the tests have noted in the file called made: a line for each
-// queue.
-func test(ctx context.Context, made string, informers bool, args []string) error {
-	if err := os.WriteFile(made, nil, 0o666); err != nil {
+func run(ctx context.Context, opts options) error {
+	typedqueueDir, err := resolveClone(opts.typedqueueDir)
+	if err != nil {
 		return err
 	}
-	cmd := goCommand(ctx, append([]string{"test", "-count=1"}, args...)) // a cached result may come from a run with other queues
-	cmd.Env = append(os.Environ(), "TYPEDQUEUE_TRYOUT="+made)
-	if informers {
+	proj, err := loadProject(ctx)
+	if err != nil {
+		return err
+	}
+
+	tempDir, err := os.MkdirTemp("", "tryout")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tempDir)
+
+	modfile, err := proj.writeModfile(ctx, tempDir, typedqueueDir)
+	if err != nil {
+		return err
+	}
+	args := append([]string{"-modfile=" + modfile, "-mod=mod"}, opts.goArgs...)
+	if opts.build {
+		return goCommand(ctx, "build", args...).Run()
+	}
+	return runTests(ctx, opts, tempDir, args)
+}
+
+// runTests runs go test with args and reports which queues the tests used.
+func runTests(ctx context.Context, opts options, tempDir string, args []string) error {
+	eventLog := filepath.Join(tempDir, "events")
+	if err := os.WriteFile(eventLog, nil, 0o666); err != nil {
+		return err
+	}
+
+	// A test whose result is cached would not run, and so log no events.
+	cmd := goCommand(ctx, "test", append([]string{"-count=1"}, args...)...)
+	cmd.Env = append(os.Environ(), "TYPEDQUEUE_TRYOUT="+eventLog)
+	if opts.informers {
 		cmd.Env = append(cmd.Env, "TYPEDQUEUE_INFORMERS=1")
 	}
-	err := cmd.Run()
-	content, _ := os.ReadFile(made)
-	count := make(map[string]int)
-	for kind := range strings.FieldsFuncSeq(string(content), func(r rune) bool { return r == '\n' }) {
-		count[kind]++
+	testErr := cmd.Run()
+
+	r, err := readReport(eventLog)
+	if err != nil {
+		return err
 	}
-	for _, kind := range slices.Backward(slices.Sorted(maps.Keys(count))) {
-		fmt.Fprintf(os.Stderr, "tryout: %s: %d\n", kind, count[kind])
+	r.print()
+	if opts.reportFile != "" {
+		if err := r.writeJSON(opts.reportFile); err != nil {
+			return err
+		}
 	}
-	if len(count) == 0 {
-		fmt.Fprintln(os.Stderr, "tryout: no test has made a work queue")
-	}
-	return err
+	return testErr
 }

@@ -1,187 +1,235 @@
 package main
 
 import (
-	"bytes"
-	"maps"
+	"bufio"
+	"encoding/json"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 )
 
-// TestMain lets the tests run this program as the command.
+// TestMain lets the test binary stand in for the tryout command.
 func TestMain(m *testing.M) {
-	if os.Getenv("TRYOUT_TEST") != "" {
+	if os.Getenv("TRYOUT_TEST_RUN_MAIN") != "" {
 		main()
-		os.Exit(0)
+		return
 	}
-	os.Exit(m.Run())
+	m.Run()
 }
 
-// newProject writes the module of a controller with the newest client-go. It has a vendor directory,
-// which tryout must not use.
-func newProject(t *testing.T) (dir string) {
+// newModule creates a module from a directory of testdata and returns its path.
+// It requires the newest client-go and knows nothing of typedqueue. Like many
+// controllers, it pins client-go with a replace directive and has a vendor
+// directory, which tryout must ignore.
+func newModule(t *testing.T, fixture string) string {
 	t.Helper()
-	dir = t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "vendor"), 0o777); err != nil {
-		t.Fatal(err)
+	if testing.Short() {
+		t.Skip("compiles a patched client-go")
 	}
-	for to, from := range map[string]string{"go.mod": "../newest.mod", "go.sum": "../newest.sum", "controller_test.go": "testdata/controller_test.go"} {
-		if err := joinFiles(filepath.Join(dir, to), from); err != nil {
-			t.Fatal(err)
-		}
-	}
-	edit(t, dir, "-module=example.com/controller",
+
+	dir := filepath.Join(t.TempDir(), fixture)
+	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", fixture))))
+	must(t, os.Mkdir(filepath.Join(dir, "vendor"), 0o777))
+	must(t, concatFiles(filepath.Join(dir, "go.mod"), "../newest.mod"))
+	must(t, concatFiles(filepath.Join(dir, "go.sum"), "../newest.sum"))
+
+	cmd := exec.Command("go", "mod", "edit",
+		"-module=example.com/"+fixture,
 		"-replace=k8s.io/client-go@v0.37.2=k8s.io/client-go@v0.37.2",
-		"-droprequire=example.com/typedqueue", "-dropreplace=example.com/typedqueue")
+		"-droprequire="+typedqueuePath,
+		"-dropreplace="+typedqueuePath,
+	)
+	cmd.Dir = dir
+	checkRun(t, cmd, 0)
 	return dir
 }
 
-func edit(t *testing.T, dir string, flags ...string) {
+func must(t *testing.T, err error) {
 	t.Helper()
-	cmd := exec.Command("go", append([]string{"mod", "edit"}, flags...)...)
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go mod edit: %v\n%s", err, out)
-	}
-}
-
-func command(t *testing.T, dir string, args ...string) *exec.Cmd {
-	cmd := exec.Command(os.Args[0], args...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "TRYOUT_TEST=1", "GOFLAGS=", "GOWORK=", "TMPDIR="+t.TempDir())
-	return cmd
-}
-
-// content returns the content of all files in the directories.
-func content(t *testing.T, dirs ...string) map[string]string {
-	t.Helper()
-	files := make(map[string]string)
-	for _, dir := range dirs {
-		err := filepath.WalkDir(dir, func(name string, d os.DirEntry, err error) error {
-			if err != nil || d.IsDir() {
-				files[name] = "directory"
-				return err
-			}
-			text, err := os.ReadFile(name)
-			files[name] = string(text)
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return files
-}
-
-func TestTryout(t *testing.T) {
-	dir := newProject(t)
-	for _, test := range []struct {
-		name string
-		args string
-		exit int
-		want []string
-	}{
-		{"passes", "-informers -timeout=1m -run=Controller|Version|Clock|Priority .", 0, []string{
-			"ok  \texample.com/controller",
-			"tryout: work queues by typedqueue: 2\n",
-			"tryout: work queues by client-go, because they have a clock of their own: 1\n",
-			"tryout: informers by typedqueue: 2\n",
-		}},
-		{"informers of client-go", "-run=Controller", 0, []string{"tryout: work queues by typedqueue: 1\n"}},
-		{"fails", "-run=Failure .", 1, []string{"this test fails", "tryout: no test has made a work queue"}},
-		{"wrong flag", "-count=many .", 2, []string{"-count"}},
-		{"build", "--build -o /dev/null .", 1, []string{"no non-test Go files"}},
-		{"no clone", "-typedqueue testdata .", 1, []string{"say with -typedqueue where your clone is"}},
-		{"help", "-help", 0, []string{"usage: tryout"}},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			cmd := command(t, dir, strings.Fields(test.args)...)
-			temp := strings.TrimPrefix(cmd.Env[len(cmd.Env)-1], "TMPDIR=")
-			before := content(t, dir, temp)
-			out, _ := cmd.CombinedOutput()
-			if code := cmd.ProcessState.ExitCode(); code != test.exit {
-				t.Errorf("exit code %d, want %d", code, test.exit)
-			}
-			for _, want := range test.want {
-				if !bytes.Contains(out, []byte(want)) {
-					t.Errorf("missing in the output: %s", want)
-				}
-			}
-			if !maps.Equal(before, content(t, dir, temp)) {
-				t.Error("it has changed files")
-			}
-			if t.Failed() {
-				t.Logf("%s", out)
-			}
-		})
-	}
-}
-
-func TestInterrupt(t *testing.T) {
-	cmd := command(t, newProject(t), "-v", "-run=Slow", ".")
-	temp := strings.TrimPrefix(cmd.Env[len(cmd.Env)-1], "TMPDIR=")
-	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+}
+
+// tryoutCommand returns a command that runs tryout in dir. The test fails if
+// the command modifies dir or leaves temporary files behind.
+func tryoutCommand(t *testing.T, dir string, args ...string) *exec.Cmd {
+	t.Helper()
+	tempDir := t.TempDir()
+	before := readTree(t, dir)
+	t.Cleanup(func() {
+		if diff := cmp.Diff(before, readTree(t, dir)); diff != "" {
+			t.Errorf("tryout modified the module (-before +after):\n%s", diff)
+		}
+		if entries, err := os.ReadDir(tempDir); err != nil || len(entries) > 0 {
+			t.Errorf("temporary files = %v, %v, want none", entries, err)
+		}
+	})
+
+	cmd := exec.Command(os.Args[0], args...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "TRYOUT_TEST_RUN_MAIN=1", "GOFLAGS=", "GOWORK=",
+		"TMPDIR="+tempDir, "GOTMPDIR="+t.TempDir())
+	return cmd
+}
+
+// readTree returns the contents of the files under dir, by path.
+func readTree(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := make(map[string]string)
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		files[path] = string(data)
+		return err
+	})
+	must(t, err)
+	return files
+}
+
+// checkRun runs cmd, and checks its exit status and that its output contains
+// each of wantOutput.
+func checkRun(t *testing.T, cmd *exec.Cmd, wantStatus int, wantOutput ...string) {
+	t.Helper()
+	out, err := cmd.CombinedOutput()
+	if got := cmd.ProcessState.ExitCode(); got != wantStatus {
+		t.Fatalf("%v: exit status = %d (%v), want %d\n%s", cmd, got, err, wantStatus, out)
 	}
-	if _, err := out.Read(make([]byte, 1)); err != nil {
-		t.Error(err)
-	}
-	if err := cmd.Process.Signal(os.Interrupt); err != nil {
-		t.Error(err)
-	}
-	if err := cmd.Wait(); err == nil {
-		t.Error("exit code 0 after an interrupt")
-	}
-	if left := content(t, temp); len(left) != 1 {
-		t.Errorf("it has left files: %v", left)
+	for _, want := range wantOutput {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("%v: output does not contain %q:\n%s", cmd, want, out)
+		}
 	}
 }
 
-func TestUnsupported(t *testing.T) {
-	for _, test := range []struct {
-		name, want string
-		change     func(dir string)
+func TestREADMECommandsWorkInNewModule(t *testing.T) {
+	readme, err := os.ReadFile("../README.md")
+	must(t, err)
+	match := regexp.MustCompile("(?s)```sh\n(go install.*?)```").FindSubmatch(readme)
+	if match == nil {
+		t.Fatal("README.md does not show how to install tryout")
+	}
+
+	dir := newModule(t, "controller")
+	must(t, os.Symlink(sourceRoot(), filepath.Join(dir, "..", "typedqueue")))
+	binDir := t.TempDir()
+	t.Setenv("GOBIN", binDir)
+	t.Setenv("PATH", binDir+string(os.PathListSeparator)+os.Getenv("PATH"))
+
+	cmd := exec.Command("sh", "-ec", string(match[1]))
+	cmd.Dir = dir
+	checkRun(t, cmd, 0,
+		"ok  \texample.com/controller",
+		"tryout: work queues replaced: 3, of which 2 delivered items\n",
+		"tryout: work queues not replaced because of a custom clock: 1\n",
+	)
+}
+
+func TestReportCountsEachKindOfQueue(t *testing.T) {
+	dir := newModule(t, "controller")
+	reportFile := filepath.Join(t.TempDir(), "report.json")
+
+	cmd := tryoutCommand(t, dir, "-informers", "-report", reportFile, "-timeout=2m", ".")
+	checkRun(t, cmd, 0, "tryout: informer queues replaced: 2\n")
+
+	var got report
+	data, err := os.ReadFile(reportFile)
+	must(t, err)
+	must(t, json.Unmarshal(data, &got))
+	want := report{Replaced: 3, Exercised: 2, CustomClock: 1, CustomQueue: 1, Informers: 2}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("report mismatch (-want +got):\n%s", diff)
+	}
+}
+
+func TestBuiltProgramUsesTypedqueue(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "program")
+	checkRun(t, tryoutCommand(t, newModule(t, "program"), "--build", "-o", program, "."), 0)
+	checkRun(t, exec.Command(program), 0, "*typedqueue.RateLimitingQueue[string]")
+}
+
+func TestExitStatusIsThatOfGoTest(t *testing.T) {
+	dir := newModule(t, "failing")
+	checkRun(t, tryoutCommand(t, dir, "."), 1, "deliberate failure", "work queues replaced: 0")
+	checkRun(t, tryoutCommand(t, dir, "-count=many", "."), 2, "-count")
+}
+
+func TestInterruptRemovesTemporaryFiles(t *testing.T) {
+	cmd := tryoutCommand(t, newModule(t, "blocking"), "-v", ".")
+	stdout, err := cmd.StdoutPipe()
+	must(t, err)
+	must(t, cmd.Start())
+	for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		if strings.HasSuffix(lines.Text(), ": blocking") {
+			break
+		}
+	}
+
+	must(t, cmd.Process.Signal(os.Interrupt))
+
+	if err := cmd.Wait(); err == nil {
+		t.Error("tryout succeeded after an interrupt, want a nonzero exit status")
+	}
+}
+
+func TestHelpPrintsUsage(t *testing.T) {
+	checkRun(t, tryoutCommand(t, t.TempDir(), "-help"), 0, "usage: tryout", "-informers")
+}
+
+func TestMissingCloneIsRejected(t *testing.T) {
+	checkRun(t, tryoutCommand(t, t.TempDir(), "-typedqueue", "."), 1, "is not a clone of typedqueue")
+}
+
+func TestUnsupportedProjectsAreRejected(t *testing.T) {
+	const (
+		emptyModule = "module m\ngo 1.25.0\n"
+		useFork     = "require k8s.io/client-go v0.37.2\nreplace k8s.io/client-go => ./fork\n"
+	)
+	tests := []struct {
+		name  string
+		files map[string]string
+		want  string
 	}{
-		{"workspace", "workspaces are not supported", func(dir string) {
-			if err := os.WriteFile(filepath.Join(dir, "go.work"), []byte("go 1.26.0\nuse .\n"), 0o666); err != nil {
-				t.Error(err)
-			}
-		}},
-		{"replaced", "your go.mod replaces k8s.io/client-go with a fork or a directory", func(dir string) {
-			edit(t, dir, "-replace=k8s.io/client-go=example.com/fork@v0.37.2")
-		}},
-		{"unused", "k8s.io/client-go is not used by your module", func(dir string) {
-			if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module m\n"), 0o666); err != nil {
-				t.Error(err)
-			}
-		}},
-		{"no module", "there is no go.mod here", func(dir string) {
-			if err := os.Remove(filepath.Join(dir, "go.mod")); err != nil {
-				t.Error(err)
-			}
-		}},
-	} {
+		{name: "no module", want: "no go.mod found"},
+		{
+			name:  "no client-go",
+			files: map[string]string{"go.mod": emptyModule},
+			want:  "k8s.io/client-go is not required by this module",
+		},
+		{
+			name:  "fork",
+			files: map[string]string{"go.mod": emptyModule + useFork},
+			want:  "go.mod replaces k8s.io/client-go with a fork",
+		},
+		{
+			name:  "workspace",
+			files: map[string]string{"go.mod": emptyModule, "go.work": "go 1.25.0\nuse .\n"},
+			want:  "workspaces are not supported",
+		},
+	}
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			dir := newProject(t)
-			test.change(dir)
-			out, err := command(t, dir).CombinedOutput()
-			if err == nil || !bytes.Contains(out, []byte("tryout: "+test.want)) {
-				t.Errorf("%v, want the sentence %q in\n%s", err, test.want, out)
+			dir := t.TempDir()
+			for name, content := range test.files {
+				must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o666))
 			}
+			checkRun(t, tryoutCommand(t, dir), 1, "tryout: "+test.want)
 		})
 	}
 }
 
-func TestUnsupportedVersion(t *testing.T) {
-	m := module{Path: "k8s.io/client-go", Version: "v0.35.1"}
-	want := "k8s.io/client-go v0.35.1 is not supported, only v0.36 and v0.37"
-	if err := m.check([]string{"v0.36", "v0.37"}); err == nil || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
+func TestUnsupportedVersionIsRejected(t *testing.T) {
+	m := module{Path: clientGoPath, Version: "v0.35.1"}
+	want := "k8s.io/client-go v0.35.1 is not supported; use v0.36 or v0.37"
+	if err := m.checkSupported(); err == nil || err.Error() != want {
+		t.Errorf("checkSupported() = %v, want %s", err, want)
 	}
 }

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"embed"
 	"errors"
-	"fmt"
 	"go/ast"
+	"go/format"
 	"go/parser"
 	"go/token"
+	"log"
 	"os"
 	"path"
 	"path/filepath"
@@ -15,49 +16,58 @@ import (
 	"strings"
 )
 
-// A patch puts a file into a package, which replaces some of its declarations. These remain, with
-// "original" before their names.
+// A patch adds a file, the shim, that replaces some declarations of a package.
+// The originals remain available to the shim: New becomes originalNew.
 type patch struct {
-	pkg      string
-	replaced []string
-	users    []string // functions that go on using the originals
+	pkg      string   // directory of the package within its module
+	replaced []string // types and functions that the shim declares
+	helpers  []string // other functions that must keep using the originals
 }
 
-// patches are the patches of each module.
+// patches lists the patches for each module.
 var patches = map[string][]patch{
-	"k8s.io/client-go": {{
-		pkg:      "util/workqueue",
-		replaced: []string{"Typed", "NewTypedWithConfig", "NewTypedDelayingQueueWithConfig", "NewTypedRateLimitingQueueWithConfig"},
-		users:    []string{"newQueue", "newQueueWithConfig"},
-	}, {
-		pkg:      "tools/cache",
-		replaced: []string{"newQueueFIFO"},
-	}},
-	"sigs.k8s.io/controller-runtime": {{
-		pkg:      "pkg/controller/priorityqueue",
-		replaced: []string{"New"},
-	}},
+	clientGoPath: {
+		{
+			pkg: "util/workqueue",
+			replaced: []string{
+				"Typed",
+				"NewTypedWithConfig",
+				"NewTypedDelayingQueueWithConfig",
+				"NewTypedRateLimitingQueueWithConfig",
+			},
+			helpers: []string{"newQueue", "newQueueWithConfig"},
+		},
+		{pkg: "tools/cache", replaced: []string{"newQueueFIFO"}},
+	},
+	controllerRuntimePath: {
+		{pkg: "pkg/controller/priorityqueue", replaced: []string{"New"}},
+	},
 }
 
-// The files are compiled as parts of other packages, so they are in a folder that go build ignores.
+const shimName = "typedqueue.go"
+
+// The shims compile only as part of the packages they patch. The underscore
+// hides their directory from the go command.
 //
 //go:embed _patches/*/typedqueue.go
-var files embed.FS
+var shims embed.FS
 
-// patched returns the directory of a patched copy of m. The copy is kept, because go would compile
-// everything again for one with another name.
-func patched(m module) (string, error) {
-	cache, err := os.UserCacheDir()
+// patchModule returns the directory of a patched copy of m. It has to be a copy
+// because the go command does not apply overlays to the module cache. The copy
+// is kept between runs, since its path is part of the build cache's keys.
+func patchModule(m module) (string, error) {
+	cacheDir, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(cache, "typedqueue-tryout", path.Base(m.Path)+"@"+m.Version)
+	dir := filepath.Join(cacheDir, "typedqueue-tryout", path.Base(m.Path)+"@"+m.Version)
 	if _, err := os.Stat(dir); err != nil {
-		fmt.Fprintf(os.Stderr, "tryout: compiling all that uses %s once more, which takes minutes\n", m.Path)
-		if err := copyDir(dir, m.Dir); err != nil {
+		log.Printf("patching %s; the first build can take several minutes", m.Path)
+		if err := copyDirAtomically(dir, m.Dir); err != nil {
 			return "", err
 		}
 	}
+
 	for _, p := range patches[m.Path] {
 		if err := p.apply(filepath.Join(dir, p.pkg), filepath.Join(m.Dir, p.pkg)); err != nil {
 			return "", err
@@ -66,111 +76,118 @@ func patched(m module) (string, error) {
 	return dir, nil
 }
 
-// apply patches the package in dir, whose original is in from.
-func (p patch) apply(dir, from string) error {
-	sources, err := filepath.Glob(filepath.Join(from, "*.go"))
+// apply writes a patched version of the package in srcDir to dstDir.
+func (p patch) apply(dstDir, srcDir string) error {
+	files, err := filepath.Glob(filepath.Join(srcDir, "*.go"))
 	if err != nil {
 		return err
 	}
-	for _, file := range sources {
+	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}
-		content, err := p.rename(file)
+		src, err := p.rewrite(file)
 		if err != nil {
 			return err
 		}
-		if err := write(filepath.Join(dir, filepath.Base(file)), content); err != nil {
+		if err := updateFile(filepath.Join(dstDir, filepath.Base(file)), src); err != nil {
 			return err
 		}
 	}
-	content, err := files.ReadFile("_patches/" + path.Base(p.pkg) + "/typedqueue.go")
+
+	shim, err := shims.ReadFile(path.Join("_patches", path.Base(p.pkg), shimName))
 	if err != nil {
 		return err
 	}
-	return write(filepath.Join(dir, "typedqueue.go"), content)
+	return updateFile(filepath.Join(dstDir, shimName), shim)
 }
 
-// rename returns the content of a source file with the replaced declarations renamed.
-func (p patch) rename(file string) ([]byte, error) {
-	content, err := os.ReadFile(file)
+// rewrite returns the source of a file with the replaced declarations renamed.
+// References from the rest of the package keep the old names, and so resolve to
+// the shim.
+func (p patch) rewrite(filename string) ([]byte, error) {
+	fset := token.NewFileSet()
+	file, err := parser.ParseFile(fset, filename, nil, parser.ParseComments)
 	if err != nil {
 		return nil, err
 	}
-	parsed, err := parser.ParseFile(token.NewFileSet(), file, content, 0)
-	if err != nil {
+
+	for node := range ast.Preorder(file) {
+		switch node := node.(type) {
+		case *ast.TypeSpec:
+			p.renameIn(node.Name)
+		case *ast.FuncDecl:
+			name := node.Name.Name
+			if node.Recv != nil {
+				p.renameIn(node.Recv)
+			} else if slices.Contains(p.replaced, name) || slices.Contains(p.helpers, name) {
+				p.renameIn(node)
+			}
+		}
+	}
+
+	var buf bytes.Buffer
+	if err := format.Node(&buf, fset, file); err != nil {
 		return nil, err
 	}
-	var out bytes.Buffer
-	done := parsed.FileStart
-	var rename func(ast.Node) bool
-	rename = func(n ast.Node) bool {
-		switch n := n.(type) {
-		case *ast.SelectorExpr: // the name after the dot is another package's
-			ast.Inspect(n.X, rename)
+	return buf.Bytes(), nil
+}
+
+// renameIn makes the identifiers under root refer to the original declarations.
+func (p patch) renameIn(root ast.Node) {
+	ast.Inspect(root, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.SelectorExpr:
+			// The name after the dot is not in this package's scope.
+			p.renameIn(node.X)
 			return false
 		case *ast.Ident:
-			if slices.Contains(p.replaced, n.Name) {
-				out.Write(content[done-parsed.FileStart : n.Pos()-parsed.FileStart])
-				out.WriteString("original" + strings.ToUpper(n.Name[:1]) + n.Name[1:])
-				done = n.End()
+			if slices.Contains(p.replaced, node.Name) {
+				node.Name = "original" + strings.ToUpper(node.Name[:1]) + node.Name[1:]
 			}
 		}
 		return true
-	}
-	for _, decl := range parsed.Decls {
-		switch decl := decl.(type) {
-		case *ast.FuncDecl:
-			if decl.Recv != nil {
-				ast.Inspect(decl.Recv, rename)
-			} else if slices.Contains(slices.Concat(p.replaced, p.users), decl.Name.Name) {
-				ast.Inspect(decl, rename)
-			}
-		case *ast.GenDecl:
-			for _, spec := range decl.Specs {
-				if spec, ok := spec.(*ast.TypeSpec); ok {
-					rename(spec.Name)
-				}
-			}
-		}
-	}
-	out.Write(content[done-parsed.FileStart:])
-	return out.Bytes(), nil
+	})
 }
 
-// copyDir copies from to the new directory dir, which appears only when the copy is complete.
-func copyDir(dir, from string) error {
-	if err := os.MkdirAll(filepath.Dir(dir), 0o777); err != nil {
+// copyDirAtomically copies src to dst, which appears only once it is complete.
+func copyDirAtomically(dst, src string) error {
+	parent := filepath.Dir(dst)
+	if err := os.MkdirAll(parent, 0o777); err != nil {
 		return err
 	}
-	temp, err := os.MkdirTemp(filepath.Dir(dir), "copy")
+	temp, err := os.MkdirTemp(parent, "tmp")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(temp)
-	if err := os.CopyFS(temp, os.DirFS(from)); err != nil {
+
+	if err := os.CopyFS(temp, os.DirFS(src)); err != nil {
 		return err
 	}
-	if err := os.Rename(temp, dir); err != nil {
-		_, err = os.Stat(dir) // another tryout may have been faster
-		return err
+	err = os.Rename(temp, dst)
+	if errors.Is(err, os.ErrExist) {
+		return nil // a concurrent tryout made the same copy
 	}
-	return nil
+	return err
 }
 
-// write gives file this content, in one step, unless it has it already.
-func write(file string, content []byte) error {
-	if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, content) {
+// updateFile replaces the contents of a file unless they are up to date. It is
+// atomic because a concurrent tryout may be compiling the file.
+func updateFile(name string, data []byte) error {
+	if old, err := os.ReadFile(name); err == nil && bytes.Equal(old, data) {
 		return nil
 	}
-	temp, err := os.CreateTemp(filepath.Dir(file), "new")
+
+	temp, err := os.CreateTemp(filepath.Dir(name), "tmp")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(temp.Name())
-	_, err = temp.Write(content)
+
+	_, err = temp.Write(data)
 	if err := errors.Join(err, temp.Close()); err != nil {
 		return err
 	}
-	return os.Rename(temp.Name(), file)
+	return os.Rename(temp.Name(), name)
 }

@@ -5,117 +5,160 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 )
 
-// A module is what go list says about one.
-type module struct {
-	Path, Version, Dir string
-	Replace            *module // what is used instead
+const (
+	typedqueuePath        = "example.com/typedqueue"
+	clientGoPath          = "k8s.io/client-go"
+	controllerRuntimePath = "sigs.k8s.io/controller-runtime"
+)
+
+// supportedVersions lists the minor versions of each module that the patches
+// are known to fit.
+var supportedVersions = map[string][]string{
+	clientGoPath:          {"v0.36", "v0.37"},
+	controllerRuntimePath: {"v0.24", "v0.25"},
 }
 
-// findProject returns the go.mod of the module in the current directory, and the modules to patch.
-func findProject(ctx context.Context) (gomod string, modules []module, err error) {
+var errNotRequired = errors.New("not required by this module")
+
+// A project is the module under test.
+type project struct {
+	dir  string   // holds go.mod
+	deps []module // the dependencies to patch
+}
+
+// A module is a dependency, as described by "go list -m -json".
+type module struct {
+	Path    string
+	Version string
+	Dir     string
+	Replace *module
+}
+
+// loadProject returns the module that contains the current directory.
+func loadProject(ctx context.Context) (*project, error) {
 	var env struct{ GOMOD, GOWORK string }
 	if err := goJSON(ctx, &env, "env", "-json", "GOMOD", "GOWORK"); err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	if env.GOMOD == "" || env.GOMOD == os.DevNull {
-		return "", nil, errors.New("there is no go.mod here: run tryout in the directory of your module")
+		return nil, errors.New("no go.mod found; run tryout inside your module")
 	}
 	if env.GOWORK != "" && env.GOWORK != "off" {
-		return "", nil, fmt.Errorf("workspaces are not supported: set GOWORK=off to do without %s", env.GOWORK)
+		return nil, fmt.Errorf("workspaces are not supported; set GOWORK=off to ignore %s", env.GOWORK)
 	}
-	client, err := findModule(ctx, "k8s.io/client-go", "v0.36", "v0.37")
+
+	clientGo, err := loadModule(ctx, clientGoPath)
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	modules = append(modules, client)
-	runtime, err := findModule(ctx, "sigs.k8s.io/controller-runtime", "v0.24", "v0.25")
-	if err == nil {
-		modules = append(modules, runtime)
-	} else if !errors.Is(err, errUnused) {
-		fmt.Fprintln(os.Stderr, "tryout: the priority queues of controller-runtime are not replaced:", err)
-	}
-	return env.GOMOD, modules, nil
-}
+	p := &project{dir: filepath.Dir(env.GOMOD), deps: []module{clientGo}}
 
-var errUnused = errors.New("is not used by your module")
-
-// findModule returns the module called path if the project uses one of these versions.
-func findModule(ctx context.Context, path string, versions ...string) (m module, err error) {
-	if err := goJSON(ctx, &m, "list", "-mod=readonly", "-m", "-e", "-json", path); err != nil {
-		return m, err
-	}
-	if m.Replace != nil && m.Replace.Path == path { // with another version
-		m = *m.Replace
-	}
-	if err := m.check(versions); err != nil || m.Dir != "" {
-		return m, err
-	}
-	// It is not in the module cache yet. Only without -json does go say what goes wrong.
-	version := path + "@" + m.Version
-	if err := goCommand(ctx, []string{"mod", "download", version}).Run(); err != nil {
-		return m, err
-	}
-	return m, goJSON(ctx, &m, "mod", "download", "-json", version)
-}
-
-// check returns an error unless m is one of these versions.
-func (m module) check(versions []string) error {
+	controllerRuntime, err := loadModule(ctx, controllerRuntimePath)
 	switch {
-	case m.Version == "":
-		return fmt.Errorf("%s %w", m.Path, errUnused)
-	case m.Replace != nil:
-		return fmt.Errorf("your go.mod replaces %s with a fork or a directory, which is not supported", m.Path)
-	case !slices.ContainsFunc(versions, func(v string) bool { return strings.HasPrefix(m.Version, v+".") }):
-		return fmt.Errorf("%s %s is not supported, only %s", m.Path, m.Version, strings.Join(versions, " and "))
+	case err == nil:
+		p.deps = append(p.deps, controllerRuntime)
+	case !errors.Is(err, errNotRequired):
+		log.Printf("not replacing controller-runtime's priority queues: %v", err)
 	}
-	return nil
+	return p, nil
 }
 
-// writeModfile writes a copy of gomod that uses this clone of typedqueue and patched modules, and the
-// go.sum that belongs to it.
-func writeModfile(ctx context.Context, modfile, gomod, typedqueue string, modules []module) error {
-	edits := []string{"mod", "edit", "-require=example.com/typedqueue@v0.0.0", "-replace=example.com/typedqueue=" + typedqueue}
-	for _, m := range modules {
-		dir, err := patched(m)
-		if err != nil {
-			return err
+// loadModule returns the dependency with the given path, downloading it if
+// necessary. It returns an error if the dependency cannot be patched.
+func loadModule(ctx context.Context, path string) (module, error) {
+	var m module
+	if err := goJSON(ctx, &m, "list", "-mod=readonly", "-m", "-e", "-json", path); err != nil {
+		return module{}, err
+	}
+	if m.Replace != nil && m.Replace.Path == path {
+		m = *m.Replace // the replacement only selects a version
+	}
+	if err := m.checkSupported(); err != nil {
+		return module{}, err
+	}
+	if m.Dir != "" {
+		return m, nil
+	}
+
+	// Download without -json first, so that the go command prints any error.
+	query := path + "@" + m.Version
+	if err := goCommand(ctx, "mod", "download", query).Run(); err != nil {
+		return module{}, err
+	}
+	err := goJSON(ctx, &m, "mod", "download", "-json", query)
+	return m, err
+}
+
+// checkSupported returns an error unless the patches fit m.
+func (m module) checkSupported() error {
+	if m.Version == "" {
+		return fmt.Errorf("%s is %w", m.Path, errNotRequired)
+	}
+	if m.Replace != nil {
+		return fmt.Errorf("go.mod replaces %s with a fork or a directory, which is not supported", m.Path)
+	}
+
+	supported := supportedVersions[m.Path]
+	for _, minor := range supported {
+		if strings.HasPrefix(m.Version, minor+".") {
+			return nil
 		}
-		edits = append(edits, "-replace="+m.Path+"="+dir)
 	}
-	if err := joinFiles(modfile, gomod); err != nil {
-		return err
-	}
-	gosum := func(gomod string) string { return strings.TrimSuffix(gomod, ".mod") + ".sum" }
-	if err := joinFiles(gosum(modfile), gosum(gomod), filepath.Join(typedqueue, "go.sum")); err != nil {
-		return err
-	}
-	return goCommand(ctx, append(edits, modfile)).Run()
+	return fmt.Errorf("%s %s is not supported; use %s", m.Path, m.Version, strings.Join(supported, " or "))
 }
 
-// joinFiles writes the contents of all sources, one after the other, to a file.
-func joinFiles(to string, sources ...string) error {
+// writeModfile copies p's go.mod and go.sum to dir, edits them to use
+// typedqueue and the patched dependencies, and returns the new go.mod's path.
+func (p *project) writeModfile(ctx context.Context, dir, typedqueueDir string) (string, error) {
+	modfile := filepath.Join(dir, "go.mod")
+	if err := concatFiles(modfile, filepath.Join(p.dir, "go.mod")); err != nil {
+		return "", err
+	}
+	sums := []string{filepath.Join(p.dir, "go.sum"), filepath.Join(typedqueueDir, "go.sum")}
+	if err := concatFiles(filepath.Join(dir, "go.sum"), sums...); err != nil {
+		return "", err
+	}
+
+	args := []string{
+		"edit",
+		"-require=" + typedqueuePath + "@v0.0.0",
+		"-replace=" + typedqueuePath + "=" + typedqueueDir,
+	}
+	for _, m := range p.deps {
+		patchedDir, err := patchModule(m)
+		if err != nil {
+			return "", err
+		}
+		args = append(args, "-replace="+m.Path+"="+patchedDir)
+	}
+	args = append(args, modfile)
+	return modfile, goCommand(ctx, "mod", args...).Run()
+}
+
+// concatFiles writes the concatenation of the files srcs to dst.
+func concatFiles(dst string, srcs ...string) error {
 	var all []byte
-	for _, source := range sources {
-		content, err := os.ReadFile(source)
+	for _, src := range srcs {
+		data, err := os.ReadFile(src)
 		if err != nil {
 			return err
 		}
-		all = append(all, content...)
+		all = append(all, data...)
 	}
-	return os.WriteFile(to, all, 0o666)
+	return os.WriteFile(dst, all, 0o666)
 }
 
-// goJSON runs go and decodes what it prints.
-func goJSON(ctx context.Context, result any, args ...string) error {
-	cmd := goCommand(ctx, args)
+// goJSON runs the go command and decodes its output into result.
+func goJSON(ctx context.Context, result any, verb string, args ...string) error {
+	cmd := goCommand(ctx, verb, args...)
 	cmd.Stdout = nil
 	out, err := cmd.Output()
 	if err != nil {
@@ -124,11 +167,14 @@ func goJSON(ctx context.Context, result any, args ...string) error {
 	return json.Unmarshal(out, result)
 }
 
-// goCommand returns a command that runs go, and interrupts it when ctx is done.
-func goCommand(ctx context.Context, args []string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+// goCommand returns a go command that shares tryout's standard streams and is
+// interrupted when ctx is done.
+func goCommand(ctx context.Context, verb string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "go", append([]string{verb}, args...)...)
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = 5 * time.Second // go test can hang if it is interrupted while it compiles
+	cmd.WaitDelay = 5 * time.Second // go test can hang if interrupted while compiling
 	return cmd
 }

@@ -7,33 +7,38 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/client-go/util/workqueue"
 	"k8s.io/klog/v2"
 
 	"example.com/typedqueue"
 )
 
-// newQueueFIFO returns the queue between the Reflector and the handlers of an informer: a DeltaFIFO
-// of typedqueue if tryout was told so.
-func newQueueFIFO(logger klog.Logger, objectType any, known Store, transform TransformFunc, id InformerNameAndResource, metrics InformerMetricsProvider) (klog.Logger, Queue) {
+// newQueueFIFO returns the queue between an informer's Reflector and its
+// handlers, which is typedqueue's DeltaFIFO if TYPEDQUEUE_INFORMERS is set.
+func newQueueFIFO(
+	logger klog.Logger, objectType any, known Store, transform TransformFunc,
+	id InformerNameAndResource, metrics InformerMetricsProvider,
+) (klog.Logger, Queue) {
 	if os.Getenv("TYPEDQUEUE_INFORMERS") == "" {
 		return originalNewQueueFIFO(logger, objectType, known, transform, id, metrics)
 	}
-	if f, err := os.OpenFile(os.Getenv("TYPEDQUEUE_TRYOUT"), os.O_APPEND|os.O_WRONLY, 0); err == nil {
-		f.WriteString("informers by typedqueue\n")
-		f.Close()
-	}
-	q := &typedFIFO{DeltaFIFO: typedqueue.NewDeltaFIFO(keyOf), known: known, transform: transform}
-	q.KnownObjects = knownObjects{known}
-	return logger, q
+
+	workqueue.LogTryoutEvent("informer")
+	fifo := typedqueue.NewDeltaFIFO(keyOf)
+	fifo.KnownObjects = knownObjects{Store: known}
+	return logger, &fifoAdapter{DeltaFIFO: fifo, known: known, transform: transform}
 }
 
-// keyOf returns the key of an object that transformed has let through.
+// keyOf returns obj's key. Objects without one are rejected earlier, by prepare.
 func keyOf(obj any) string {
 	key, _ := DeletionHandlingMetaNamespaceKeyFunc(obj)
 	return key
 }
 
-type knownObjects struct{ Store }
+// knownObjects adapts a Store to typedqueue.KnownObjects.
+type knownObjects struct {
+	Store
+}
 
 func (k knownObjects) Keys() []string { return k.ListKeys() }
 
@@ -42,55 +47,59 @@ func (k knownObjects) Get(key string) (any, bool) {
 	return obj, exists && err == nil
 }
 
-// typedFIFO is a Queue of client-go.
-type typedFIFO struct {
+// A fifoAdapter adapts typedqueue's DeltaFIFO to Queue.
+type fifoAdapter struct {
 	*typedqueue.DeltaFIFO[string, any]
 	known     Store
 	transform TransformFunc
 
-	mu      sync.Mutex // held while something comes in
-	version string     // the resource version of what came in last
+	mu      sync.Mutex // keeps version consistent with the contents
+	version string     // resource version of the latest write
 }
 
-func (q *typedFIFO) Add(obj any) error    { return q.change(obj, q.DeltaFIFO.Add) }
-func (q *typedFIFO) Update(obj any) error { return q.change(obj, q.DeltaFIFO.Update) }
-func (q *typedFIFO) Delete(obj any) error { return q.change(obj, q.DeltaFIFO.Delete) }
+func (q *fifoAdapter) Add(obj any) error    { return q.write(obj, q.DeltaFIFO.Add) }
+func (q *fifoAdapter) Update(obj any) error { return q.write(obj, q.DeltaFIFO.Update) }
+func (q *fifoAdapter) Delete(obj any) error { return q.write(obj, q.DeltaFIFO.Delete) }
 
-func (q *typedFIFO) change(obj any, f func(any)) error {
-	obj, err := q.transformed(obj)
+func (q *fifoAdapter) write(obj any, record func(any)) error {
+	obj, err := q.prepare(obj)
 	if err != nil {
 		return err
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	f(obj)
+
+	record(obj)
 	if m, err := meta.Accessor(obj); err == nil {
 		q.version = m.GetResourceVersion()
 	}
 	return nil
 }
 
-func (q *typedFIFO) Replace(list []any, version string) error {
+func (q *fifoAdapter) Replace(list []any, version string) error {
 	objs := make([]any, len(list))
 	for i, obj := range list {
 		var err error
-		if objs[i], err = q.transformed(obj); err != nil {
+		if objs[i], err = q.prepare(obj); err != nil {
 			return err
 		}
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.DeltaFIFO.Replace(objs)
 	q.version = version
-	if len(list) == 0 && len(q.known.ListKeys()) == 0 { // no Pop will follow
-		q.bookmark()
+	if len(list) == 0 && len(q.known.ListKeys()) == 0 {
+		q.bookmarkLocked() // no Pop will follow
 	}
 	return nil
 }
 
-// transformed returns what transform makes of obj, or an error if that has no key.
-func (q *typedFIFO) transformed(obj any) (any, error) {
-	if _, gone := obj.(DeletedFinalStateUnknown); !gone && q.transform != nil {
+// prepare transforms an incoming object and checks that it has a key.
+func (q *fifoAdapter) prepare(obj any) (any, error) {
+	if _, isTombstone := obj.(DeletedFinalStateUnknown); !isTombstone && q.transform != nil {
 		var err error
 		if obj, err = q.transform(obj); err != nil {
 			return nil, err
@@ -102,43 +111,51 @@ func (q *typedFIFO) transformed(obj any) (any, error) {
 	return obj, nil
 }
 
-func (q *typedFIFO) Resync() error {
+func (q *fifoAdapter) Resync() error {
 	q.DeltaFIFO.Resync()
 	return nil
 }
 
-func (q *typedFIFO) Pop(process PopProcessFunc) (popped any, err error) {
-	err = q.DeltaFIFO.Pop(context.Background(), func(key string, changes typedqueue.Deltas[any], initial bool) error {
-		deltas := make(Deltas, len(changes))
-		for i, c := range changes {
-			deltas[i] = Delta{Type: DeltaType(c.Type), Object: c.Object}
-			if c.FinalStateUnknown {
-				deltas[i].Object = DeletedFinalStateUnknown{Key: key, Obj: c.Object}
-			}
-		}
-		popped = deltas
-		return typedqueue.Terminal(process(deltas, initial)) // client-go does not try again either
+func (q *fifoAdapter) Pop(process PopProcessFunc) (popped any, err error) {
+	ctx := context.Background()
+	err = q.DeltaFIFO.Pop(ctx, func(key string, deltas typedqueue.Deltas[any], initial bool) error {
+		popped = convertDeltas(key, deltas)
+		return typedqueue.Terminal(process(popped, initial)) // client-go never retries
 	})
 	if errors.Is(err, typedqueue.ErrShutDown) {
 		err = ErrFIFOClosed
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.bookmark()
+
+	q.bookmarkLocked()
 	return popped, err
 }
 
-// bookmark tells the store which version it has if nothing is left to do. The changes of different
-// objects do not come in the order of their versions, and some controllers wait until the store has
-// reached one.
-func (q *typedFIFO) bookmark() {
+// convertDeltas returns deltas in client-go's representation.
+func convertDeltas(key string, deltas typedqueue.Deltas[any]) Deltas {
+	converted := make(Deltas, len(deltas))
+	for i, d := range deltas {
+		converted[i] = Delta{Type: DeltaType(d.Type), Object: d.Object}
+		if d.FinalStateUnknown {
+			converted[i].Object = DeletedFinalStateUnknown{Key: key, Obj: d.Object}
+		}
+	}
+	return converted
+}
+
+// bookmarkLocked advances the store's resource version if the queue is empty.
+// Some controllers wait for the store to reach a version, and it cannot infer
+// that from deltas that are grouped by object rather than ordered by version.
+func (q *fifoAdapter) bookmarkLocked() {
 	if q.version != "" && q.Len() == 0 {
 		q.known.Bookmark(q.version)
 	}
 }
 
-func (q *typedFIFO) Close()                        { q.ShutDown() }
-func (q *typedFIFO) Transformer() TransformFunc    { return q.transform }
-func (q *typedFIFO) HasSyncedChecker() DoneChecker { return q }
-func (q *typedFIFO) Name() string                  { return "DeltaFIFO of typedqueue" }
-func (q *typedFIFO) Done() <-chan struct{}         { return q.Synced() }
+func (q *fifoAdapter) Close()                        { q.ShutDown() }
+func (q *fifoAdapter) Transformer() TransformFunc    { return q.transform }
+func (q *fifoAdapter) HasSyncedChecker() DoneChecker { return q }
+func (q *fifoAdapter) Name() string                  { return "typedqueue.DeltaFIFO" }
+func (q *fifoAdapter) Done() <-chan struct{}         { return q.Synced() }

@@ -7,52 +7,63 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// New returns a queue of typedqueue that also understands AddWithOpts.
+// New returns a PriorityQueue that is backed by typedqueue.
 func New[T comparable](name string, options ...Opt[T]) PriorityQueue[T] {
-	o := Opts[T]{RateLimiter: workqueue.NewTypedItemExponentialFailureRateLimiter[T](5*time.Millisecond, 1000*time.Second)}
-	for _, set := range options {
-		set(&o)
+	var opts Opts[T]
+	for _, apply := range options {
+		apply(&opts)
 	}
-	q := workqueue.NewTypedRateLimitingQueueWithConfig(o.RateLimiter, workqueue.TypedRateLimitingQueueConfig[T]{
-		Name:            name,
-		MetricsProvider: o.MetricProvider,
-	})
-	return typedPriorityQueue[T]{q.(prioritized[T])} // client-go is patched, too
+	if opts.RateLimiter == nil {
+		const baseDelay, maxDelay = 5 * time.Millisecond, 1000 * time.Second // as in the original
+		opts.RateLimiter = workqueue.NewTypedItemExponentialFailureRateLimiter[T](baseDelay, maxDelay)
+	}
+
+	// Package workqueue is patched too, so this returns typedqueue's queue.
+	config := workqueue.TypedRateLimitingQueueConfig[T]{Name: name, MetricsProvider: opts.MetricProvider}
+	q := workqueue.NewTypedRateLimitingQueueWithConfig(opts.RateLimiter, config)
+	return queueAdapter[T]{replacementQueue: q.(replacementQueue[T])}
 }
 
-// prioritized is what a RateLimitingQueue of typedqueue can do beyond client-go's.
-type prioritized[T comparable] interface {
+// replacementQueue is the part of typedqueue.RateLimitingQueue used here.
+type replacementQueue[T comparable] interface {
 	workqueue.TypedRateLimitingInterface[T]
 	GetWithPriority() (item T, priority int, shutdown bool)
 	AddWithPriority(item T, priority int)
 	AddAfterWithPriority(item T, delay time.Duration, priority int)
 	AddRateLimitedWithPriority(item T, priority int)
-	Drain(ctx context.Context) (left []T)
+	Drain(ctx context.Context) (remaining []T)
 }
 
-type typedPriorityQueue[T comparable] struct{ prioritized[T] }
+// A queueAdapter implements PriorityQueue.
+type queueAdapter[T comparable] struct {
+	replacementQueue[T]
+}
 
-func (q typedPriorityQueue[T]) AddWithOpts(o AddOpts, items ...T) {
+func (q queueAdapter[T]) AddWithOpts(opts AddOpts, items ...T) {
 	priority := 0
-	if o.Priority != nil {
-		priority = *o.Priority
+	if opts.Priority != nil {
+		priority = *opts.Priority
 	}
+
 	for _, item := range items {
-		if o.RateLimited {
+		if opts.RateLimited {
 			q.AddRateLimitedWithPriority(item, priority)
 		}
-		if o.After > 0 {
-			q.AddAfterWithPriority(item, o.After, priority)
-		} else if !o.RateLimited {
+		if opts.After > 0 {
+			q.AddAfterWithPriority(item, opts.After, priority)
+		} else if !opts.RateLimited {
 			q.AddWithPriority(item, priority)
 		}
 	}
 }
 
-// ShutDown also sees to it that nothing is handed out any more, as the original does.
-func (q typedPriorityQueue[T]) ShutDown() {
+// ShutDown stops delivery immediately, even of ready items, like the original.
+func (q queueAdapter[T]) ShutDown() {
+	// With a canceled context, Drain stops delivery without waiting.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	q.Drain(ctx)             // does not wait
-	q.prioritized.ShutDown() // ends a ShutDownWithDrain
+	q.Drain(ctx)
+
+	// Release any caller of ShutDownWithDrain.
+	q.replacementQueue.ShutDown()
 }

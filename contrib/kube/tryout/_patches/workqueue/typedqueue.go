@@ -10,63 +10,84 @@ import (
 	"example.com/typedqueue"
 )
 
-// Typed is a work queue: one of typedqueue, or the original if the configuration needs that.
-type Typed[T comparable] struct{ TypedInterface[T] }
-
-// NewTypedWithConfig returns a new work queue.
-func NewTypedWithConfig[T comparable](config TypedQueueConfig[T]) *Typed[T] {
-	if keepOriginal(config.Clock, config.Queue != nil) {
-		return &Typed[T]{originalNewTypedWithConfig(config)}
-	}
-	return &Typed[T]{newTypedqueue[T](nil, config.Name, config.MetricsProvider)}
+// Typed is a work queue. It wraps typedqueue's queue or, if the configuration
+// requires it, the original.
+type Typed[T comparable] struct {
+	TypedInterface[T]
 }
 
-// NewTypedDelayingQueueWithConfig returns a new work queue that can also add items later.
-func NewTypedDelayingQueueWithConfig[T comparable](config TypedDelayingQueueConfig[T]) TypedDelayingInterface[T] {
+// NewTypedWithConfig returns an empty work queue.
+func NewTypedWithConfig[T comparable](config TypedQueueConfig[T]) *Typed[T] {
+	if keepOriginal(config.Clock, config.Queue != nil) {
+		return &Typed[T]{TypedInterface: originalNewTypedWithConfig(config)}
+	}
+	return &Typed[T]{TypedInterface: newReplacement[T](nil, config.Name, config.MetricsProvider)}
+}
+
+// NewTypedDelayingQueueWithConfig returns an empty delaying queue.
+func NewTypedDelayingQueueWithConfig[T comparable](
+	config TypedDelayingQueueConfig[T],
+) TypedDelayingInterface[T] {
 	if keepOriginal(config.Clock, config.Queue != nil) {
 		return originalNewTypedDelayingQueueWithConfig(config)
 	}
-	return newTypedqueue[T](nil, config.Name, config.MetricsProvider)
+	return newReplacement[T](nil, config.Name, config.MetricsProvider)
 }
 
-// NewTypedRateLimitingQueueWithConfig returns a new work queue that can also add items when limiter
-// allows it.
-func NewTypedRateLimitingQueueWithConfig[T comparable](limiter TypedRateLimiter[T], config TypedRateLimitingQueueConfig[T]) TypedRateLimitingInterface[T] {
+// NewTypedRateLimitingQueueWithConfig returns an empty rate-limiting queue.
+func NewTypedRateLimitingQueueWithConfig[T comparable](
+	limiter TypedRateLimiter[T], config TypedRateLimitingQueueConfig[T],
+) TypedRateLimitingInterface[T] {
 	if keepOriginal(config.Clock, config.DelayingQueue != nil) {
 		return originalNewTypedRateLimitingQueueWithConfig(limiter, config)
 	}
-	return newTypedqueue(limiter, config.Name, config.MetricsProvider)
+	return newReplacement(limiter, config.Name, config.MetricsProvider)
 }
 
-// keepOriginal reports whether a queue must be the original, and notes for tryout what it will be.
-func keepOriginal(c clock.WithTicker, custom bool) bool {
-	kind := "work queues by typedqueue"
-	own := c != nil && c != (clock.RealClock{})
-	if own {
-		kind = "work queues by client-go, because they have a clock of their own"
-	} else if custom {
-		kind = "work queues by client-go, because they are built on a queue of the caller"
+// keepOriginal reports whether a queue needs an option that typedqueue lacks,
+// and logs the decision.
+func keepOriginal(c clock.WithTicker, hasCustomQueue bool) bool {
+	switch {
+	case c != nil && c != (clock.RealClock{}):
+		LogTryoutEvent("custom-clock")
+		return true
+	case hasCustomQueue:
+		LogTryoutEvent("custom-queue")
+		return true
+	default:
+		LogTryoutEvent("replaced")
+		return false
 	}
-	// Without O_CREATE, as a process that outlives tryout must leave nothing behind.
-	if f, err := os.OpenFile(os.Getenv("TYPEDQUEUE_TRYOUT"), os.O_APPEND|os.O_WRONLY, 0); err == nil {
-		f.WriteString(kind + "\n")
-		f.Close()
-	}
-	return own || custom
 }
 
-// newTypedqueue returns a queue of typedqueue that reports to provider, as the original does.
-func newTypedqueue[T comparable](limiter TypedRateLimiter[T], name string, provider MetricsProvider) TypedRateLimitingInterface[T] {
-	q := new(typedqueue.RateLimitingQueue[T])
-	q.Limiter = limiter
-	q.RetryOnAdd = true
+// LogTryoutEvent appends event to the log from which tryout makes its report.
+// It does nothing if tryout did not start this process or has already exited.
+func LogTryoutEvent(event string) {
+	f, err := os.OpenFile(os.Getenv("TYPEDQUEUE_TRYOUT"), os.O_APPEND|os.O_WRONLY, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	f.WriteString(event + "\n")
+}
+
+// newReplacement returns a typedqueue queue that is configured to behave like
+// the original, metrics included.
+func newReplacement[T comparable](
+	limiter TypedRateLimiter[T], name string, provider MetricsProvider,
+) TypedRateLimitingInterface[T] {
+	q := &typedqueue.RateLimitingQueue[T]{Limiter: limiter, RetryOnAdd: true}
+	logExercised := sync.OnceFunc(func() { LogTryoutEvent("exercised") })
+
 	if provider == nil {
 		provider = globalMetricsProvider
 	}
 	if name == "" || provider == (noopMetricsProvider{}) {
+		q.OnGet = func(T, time.Duration) { logExercised() }
 		return q
 	}
-	m := &measured[T]{
+
+	instrumented := &instrumentedQueue[T]{
 		RateLimitingQueue: q,
 		depth:             provider.NewDepthMetric(name),
 		adds:              provider.NewAddsMetric(name),
@@ -74,83 +95,101 @@ func newTypedqueue[T comparable](limiter TypedRateLimiter[T], name string, provi
 		unfinished:        provider.NewUnfinishedWorkSecondsMetric(name),
 		longest:           provider.NewLongestRunningProcessorSecondsMetric(name),
 	}
-	latency, work := provider.NewLatencyMetric(name), provider.NewWorkDurationMetric(name)
-	q.OnGet = func(_ T, waited time.Duration) { m.update(); latency.Observe(waited.Seconds()) }
-	q.OnDone = func(_ T, worked time.Duration) { m.update(); work.Observe(worked.Seconds()) }
-	m.tick()
-	return m
+	latency := provider.NewLatencyMetric(name)
+	q.OnGet = func(_ T, waited time.Duration) {
+		logExercised()
+		instrumented.updateMetrics()
+		latency.Observe(waited.Seconds())
+	}
+	workDuration := provider.NewWorkDurationMetric(name)
+	q.OnDone = func(_ T, worked time.Duration) {
+		instrumented.updateMetrics()
+		workDuration.Observe(worked.Seconds())
+	}
+	instrumented.updatePeriodically()
+	return instrumented
 }
 
-// measured is a queue with metrics.
-type measured[T comparable] struct {
+// An instrumentedQueue updates its metrics in every call, as tests written for
+// client-go expect. It cannot use package kube, which imports this package.
+type instrumentedQueue[T comparable] struct {
 	*typedqueue.RateLimitingQueue[T]
-	depth               GaugeMetric
-	adds, retries       CounterMetric
-	unfinished, longest SettableGaugeMetric
 
-	mu       sync.Mutex       // held from reading the Stats until the metrics show them
-	reported typedqueue.Stats // what the metrics show
+	depth      GaugeMetric
+	adds       CounterMetric
+	retries    CounterMetric
+	unfinished SettableGaugeMetric
+	longest    SettableGaugeMetric
+
+	mu       sync.Mutex       // serializes updates
+	reported typedqueue.Stats // as of the last update
 }
 
-func (m *measured[T]) Add(item T) {
-	m.RateLimitingQueue.Add(item)
-	m.update()
+func (q *instrumentedQueue[T]) Add(item T) {
+	q.RateLimitingQueue.Add(item)
+	q.updateMetrics()
 }
 
-func (m *measured[T]) AddWithPriority(item T, priority int) {
-	m.RateLimitingQueue.AddWithPriority(item, priority)
-	m.update()
+func (q *instrumentedQueue[T]) AddWithPriority(item T, priority int) {
+	q.RateLimitingQueue.AddWithPriority(item, priority)
+	q.updateMetrics()
 }
 
-func (m *measured[T]) AddAfter(item T, delay time.Duration) {
-	m.RateLimitingQueue.AddAfter(item, delay)
-	m.retried()
+func (q *instrumentedQueue[T]) AddAfter(item T, delay time.Duration) {
+	q.RateLimitingQueue.AddAfter(item, delay)
+	q.countRetry()
 }
 
-func (m *measured[T]) AddRateLimited(item T) {
-	m.RateLimitingQueue.AddRateLimited(item)
-	m.retried()
+func (q *instrumentedQueue[T]) AddRateLimited(item T) {
+	q.RateLimitingQueue.AddRateLimited(item)
+	q.countRetry()
 }
 
-func (m *measured[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
-	m.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
-	m.retried()
+func (q *instrumentedQueue[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
+	q.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
+	q.countRetry()
 }
 
-func (m *measured[T]) AddRateLimitedWithPriority(item T, priority int) {
-	m.RateLimitingQueue.AddRateLimitedWithPriority(item, priority)
-	m.retried()
+func (q *instrumentedQueue[T]) AddRateLimitedWithPriority(item T, priority int) {
+	q.RateLimitingQueue.AddRateLimitedWithPriority(item, priority)
+	q.countRetry()
 }
 
-func (m *measured[T]) retried() {
-	if !m.ShuttingDown() {
-		m.retries.Inc()
+// countRetry records a delayed addition, all of which client-go calls retries.
+func (q *instrumentedQueue[T]) countRetry() {
+	if !q.ShuttingDown() {
+		q.retries.Inc()
 	}
-	m.update()
+	q.updateMetrics()
 }
 
-// tick updates the metrics now and every half a second, as items also come and age without a call.
-func (m *measured[T]) tick() {
-	if !m.ShuttingDown() {
-		m.update()
-		time.AfterFunc(time.Second/2, m.tick)
+// updatePeriodically updates the metrics until the queue is shut down, because
+// delays expire and attempts age without any call.
+func (q *instrumentedQueue[T]) updatePeriodically() {
+	if !q.ShuttingDown() {
+		q.updateMetrics()
+		time.AfterFunc(defaultUnfinishedWorkUpdatePeriod, q.updatePeriodically)
 	}
 }
 
-func (m *measured[T]) update() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	last, now := m.reported, m.Stats()
-	m.reported = now
-	for range now.Ready - last.Ready {
-		m.depth.Inc()
+func (q *instrumentedQueue[T]) updateMetrics() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	previous := q.reported
+	current := q.Stats()
+	q.reported = current
+
+	// The metrics move in steps of one. A negative range is empty.
+	for range current.Ready - previous.Ready {
+		q.depth.Inc()
 	}
-	for range last.Ready - now.Ready {
-		m.depth.Dec()
+	for range previous.Ready - current.Ready {
+		q.depth.Dec()
 	}
-	for range now.Adds - last.Adds {
-		m.adds.Inc()
+	for range current.Adds - previous.Adds {
+		q.adds.Inc()
 	}
-	m.unfinished.Set(now.UnfinishedWork.Seconds())
-	m.longest.Set(now.LongestProcessing.Seconds())
+	q.unfinished.Set(current.UnfinishedWork.Seconds())
+	q.longest.Set(current.LongestProcessing.Seconds())
 }

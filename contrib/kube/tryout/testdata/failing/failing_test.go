@@ -1,0 +1,7 @@
+package failing
+
+import "testing"
+
+func TestFails(t *testing.T) {
+	t.Error("deliberate failure")
+}
