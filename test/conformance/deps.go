@@ -1,8 +1,8 @@
 //go:build never
 
-// The imports make go mod tidy keep what the suites need.
 package main
 
+// These imports keep go mod tidy from dropping the suites' dependencies.
 import (
 	_ "go.etcd.io/etcd/server/v3/etcdmain"
 	_ "k8s.io/kubernetes/cmd/kube-apiserver/app"

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,155 +9,126 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
 
-// cache returns the path of a file that is kept for the next run.
-func cache(name string) string {
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		log.Fatal(err)
-	}
-	dir = filepath.Join(dir, "typedqueue-conformance")
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		log.Fatal(err)
-	}
-	return filepath.Join(dir, name)
+// A testJob runs the tests of some packages, with go test or with tryout.
+type testJob struct {
+	label    string // names the job in messages and its files in the workspace
+	dir      string // working directory
+	packages []string
+	attempts int           // maximum number of runs of a failing package
+	timeout  time.Duration // per package
+	flags    []string      // additional flags for go test
+	env      []string      // additional environment variables
+
+	// typedqueueDir is the source tree that replaces client-go's queues. If it
+	// is empty, nothing is replaced.
+	typedqueueDir string
 }
 
-// goCommand runs go and returns what it prints.
-func goCommand(ctx context.Context, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
+// run runs the job. A failing test is part of the result, not an error.
+func (j testJob) run(ctx context.Context, ws workspace) (*result, error) {
+	t := newTally()
+	for _, id := range j.excludedTests() {
+		t.start(id) // and never pass
 	}
-	return strings.TrimSpace(string(out)), nil
-}
 
-// results says of each test in which attempt it has passed, or 0. The name of a test is that of its
-// package, a dot, and that of its function. Tests that were skipped are not there.
-type results map[string]int
-
-// test runs the tests of s with command, which is go test or takes the same arguments. Packages with
-// tests that fail run again, with at most the given number of attempts. It also returns what tryout
-// says about the first one.
-func test(ctx context.Context, s suite, attempts int, command ...string) (r results, messages string, err error) {
-	r = make(results)
-	packages := s.packages()
-	for attempt := 1; len(packages) > 0 && attempt <= attempts; attempt++ {
-		args := slices.Concat(command, []string{"-json", "-vet=off"}, packages)
-		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Dir = s.directory()
-		m, err := r.run(ctx, attempt, cmd)
-		if err != nil {
-			return nil, "", err
+	packages := j.packages
+	for attempt := 1; attempt <= j.attempts && len(packages) > 0; attempt++ {
+		if err := j.runAttempt(ctx, ws, t, attempt, packages); err != nil {
+			return nil, err
 		}
-		messages = cmp.Or(messages, m)
-		packages = packagesOf(r.failed())
-		log.Printf("%s with %s: %d tests, failed: %s", s.Name, filepath.Base(command[0]), len(r), r.failed())
+		unexpected := slices.DeleteFunc(t.failed(), j.expectsFailure)
+		log.Printf("%s, attempt %d: %d tests, unexpected failures: %v",
+			j.label, attempt, len(t.tests()), unexpected)
+		packages = packagesOf(unexpected)
 	}
-	return r, messages, nil
-}
 
-// passed returns in which attempt a test has passed, or 0.
-func (r results) passed(name string) int {
-	if attempt, known := r[name]; known || !strings.HasSuffix(name, ".TestMain") {
-		return attempt
-	}
-	return 1 // the package has not failed on its own
-}
-
-// made returns what tryout says about the queues that tests have made.
-func made(messages string) map[string]int {
-	counts := make(map[string]int)
-	for _, m := range regexp.MustCompile(`tryout: (.* by [a-z-]+).*: (\d+)`).FindAllStringSubmatch(messages, -1) {
-		n, _ := strconv.Atoi(m[2])
-		counts[m[1]] += n
-	}
-	return counts
-}
-
-// failed returns the names of the tests that have not passed.
-func (r results) failed() (names []string) {
-	for name, attempt := range r {
-		if attempt == 0 {
-			names = append(names, name)
+	r := t.result()
+	if j.typedqueueDir != "" {
+		// Only the first attempt covers every package.
+		if err := readJSON(j.file(ws, 1, "queues.json"), &r.Queues); err != nil {
+			return nil, err
 		}
 	}
-	slices.Sort(names)
-	return names
+	return r, nil
 }
 
-// packagesOf returns the packages of tests, whose names must be sorted.
-func packagesOf(tests []string) (packages []string) {
-	for _, name := range tests {
-		packages = append(packages, name[:strings.LastIndex(name, ".")])
-	}
-	return slices.Compact(packages)
-}
-
-// run runs cmd, which prints what go test -json does, and adds its results to r. It returns what cmd
-// prints to its standard error.
-func (r results) run(ctx context.Context, attempt int, cmd *exec.Cmd) (string, error) {
-	output, err := os.Create(cache(filepath.Base(cmd.Path) + ".json")) // to look up why a test failed
+// runAttempt runs the tests of packages once and adds their outcomes to t.
+func (j testJob) runAttempt(ctx context.Context, ws workspace, t *tally, attempt int, packages []string) error {
+	args, err := j.commandLine(ws, attempt)
 	if err != nil {
-		return "", err
+		return err
+	}
+	output, err := os.Create(j.file(ws, attempt, "output.json"))
+	if err != nil {
+		return err
 	}
 	defer output.Close()
-	var messages strings.Builder
-	cmd.Stderr = &messages
+
+	cmd := exec.CommandContext(ctx, args[0], slices.Concat(args[1:], packages)...)
+	cmd.Dir = j.dir
+	cmd.Env = append(ws.environ(), j.env...)
+	cmd.Stdout = output
+	cmd.Stderr = os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = 10 * time.Second // go test can hang if it is interrupted while it compiles
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return "", err
+	cmd.WaitDelay = 10 * time.Second // go test can hang if interrupted while compiling
+	runErr := cmd.Run()
+	if err := ctx.Err(); err != nil {
+		return err
 	}
-	if err := cmd.Start(); err != nil {
-		return "", err
+
+	// If the output is complete, runErr only says that some test failed.
+	if _, err := output.Seek(0, io.SeekStart); err != nil {
+		return err
 	}
-	events := json.NewDecoder(io.TeeReader(stdout, output))
-	for err == nil {
-		var e event
-		if err = events.Decode(&e); err == nil {
-			r.add(e, attempt)
-		}
+	if err := t.read(output, attempt, len(packages)); err != nil {
+		return fmt.Errorf("%s: %w", output.Name(), errors.Join(err, runErr))
 	}
-	if err == io.EOF {
-		err = nil
-	}
-	io.Copy(output, stdout) // after an error, so that the command can end
-	failure := cmd.Wait()   // usually that a test has failed
-	if err = errors.Join(err, ctx.Err()); err == nil && len(r) == 0 {
-		err = failure
-	}
-	if err != nil {
-		return "", fmt.Errorf("%w\n%s", err, &messages)
-	}
-	return messages.String(), nil
+	return nil
 }
 
-// event is a line of go test -json.
-type event struct{ Action, Package, Test string }
+// commandLine returns the program and flags for an attempt.
+func (j testJob) commandLine(ws workspace, attempt int) ([]string, error) {
+	args := []string{"go", "test"}
+	if j.typedqueueDir != "" {
+		dir, err := filepath.Abs(j.typedqueueDir)
+		if err != nil {
+			return nil, err
+		}
+		report := j.file(ws, attempt, "queues.json")
+		args = []string{ws.path("tryout"), "-informers", "-typedqueue=" + dir, "-report=" + report}
+	}
 
-func (r results) add(e event, attempt int) {
-	name := e.Package + "." + e.Test
-	if e.Test == "" { // the result of the whole package, which can fail although its tests pass
-		name += "TestMain"
+	var skip []string
+	for _, id := range j.excludedTests() {
+		skip = append(skip, "^"+id.name()+"$")
 	}
-	passed, known := r[name]
-	switch {
-	case e.Package == "" || strings.Contains(e.Test, "/"): // the result of a subtest is also that of its test
-	case e.Action == "run":
-		r[name] = passed
-	case e.Action == "skip":
-		delete(r, name)
-	case e.Action == "pass" && passed == 0 && (known || e.Test != ""):
-		r[name] = attempt
-	case e.Action == "fail" && e.Test == "" && !slices.Contains(packagesOf(r.failed()), e.Package):
-		r[name] = 0
+	args = append(args, "-json", "-count=1", "-vet=off")
+	args = append(args, "-timeout="+j.timeout.String(), "-skip="+strings.Join(skip, "|"))
+	return append(args, j.flags...), nil
+}
+
+// file returns the path of a file that belongs to an attempt.
+func (j testJob) file(ws workspace, attempt int, suffix string) string {
+	return ws.path(fmt.Sprintf("%s-%d-%s", j.label, attempt, suffix))
+}
+
+func (j testJob) expectsFailure(id testID) bool {
+	_, known := knownFailures[id]
+	return known && j.typedqueueDir != ""
+}
+
+// excludedTests returns the tests that j must not run because they would panic.
+func (j testJob) excludedTests() []testID {
+	var ids []testID
+	for id, failure := range knownFailures {
+		if failure.panics && j.expectsFailure(id) && slices.Contains(j.packages, id.pkg()) {
+			ids = append(ids, id)
+		}
 	}
+	return ids
 }

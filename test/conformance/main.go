@@ -1,105 +1,205 @@
-// Conformance runs tests that other projects have written for code with client-go's work queues,
-// once with these queues and once with typedqueue in their place. It compares the two test by test
-// and writes CONFORMANCE.md. Run it in this directory:
+// Conformance runs the tests of Kubernetes and related projects twice: with
+// client-go's work queues, as a baseline, and with typedqueue in their place.
+// It must be run in its own directory:
 //
-//	go run . [-faults] [SUITE...]
+//	go run . [flags] [suite...]
+//
+// With no arguments it runs every suite, including "apiserver", which stands
+// for the test of contrib/kube that needs a real API server.
+//
+// After each suite it updates results/SUITE.json and docs/conformance.md.
+// Several processes may run different suites at once. The exit status is
+// nonzero if a suite could not be run, or if its two runs differ in a way that
+// knownFailures does not explain.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
+	"fmt"
 	"log"
-	"maps"
 	"os"
 	"os/signal"
-	"runtime"
 	"slices"
 	"syscall"
 	"time"
 )
 
+// Locations, relative to this directory.
+const (
+	repoRoot   = "../.."
+	kubeDir    = repoRoot + "/contrib/kube"
+	pageFile   = repoRoot + "/docs/conformance.md"
+	resultsDir = "results"
+)
+
+const (
+	apiServerSuite        = "apiserver"
+	apiServerTest  testID = "example.com/typedqueue/contrib/kube.TestWaitForWriteWithAPIServer"
+)
+
+// maxAttempts is how often a failing package is run. Many upstream tests have
+// deadlines that a busy machine can miss.
+const maxAttempts = 3
+
+var (
+	reuseBaseline = flag.Bool("reuse-baseline", false,
+		"reuse the recorded client-go results of a suite whose version has not changed")
+	withMutants = flag.Bool("mutants", false,
+		"rerun recorded suites with deliberate bugs in typedqueue")
+	pageOnly = flag.Bool("page", false,
+		"only regenerate the page from the recorded results")
+	timeout = flag.Duration("timeout", 20*time.Minute,
+		"time limit for the tests of one package, except with -mutants")
+)
+
 func main() {
 	log.SetFlags(log.Ltime)
-	withFaults := flag.Bool("faults", false, "put faults into typedqueue, to see which tests notice them")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, flag.Args(), *withFaults); err != nil {
+	err := run(ctx, flag.Args())
+	stop()
+	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run runs the suites with these names, or all, and writes the page after each.
-func run(ctx context.Context, names []string, withFaults bool) error {
-	records, err := readRecords()
+// run runs the named suites in order, or all of them if names is empty. One
+// suite's failure does not keep the others from running.
+func run(ctx context.Context, names []string) error {
+	if *pageOnly {
+		return writePage()
+	}
+	ws, err := newWorkspace()
 	if err != nil {
 		return err
 	}
-	for _, s := range suites {
-		if len(names) > 0 && !slices.Contains(names, s.Name) {
-			continue
+
+	if len(names) == 0 {
+		names = append(names, apiServerSuite)
+		for _, s := range suites {
+			names = append(names, s.name)
 		}
-		if err := buildTools(ctx, s); err != nil {
+	}
+
+	var failed []string
+	for _, name := range names {
+		if err := runSuite(ctx, ws, name); err != nil {
+			log.Printf("FAIL %s: %v", name, err)
+			failed = append(failed, name)
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		r := records[s.Name]
-		if withFaults {
-			err = tryFaults(ctx, s, r)
-		} else {
-			r, err = compare(ctx, s)
-		}
-		if err != nil {
-			return err
-		}
-		records[s.Name] = r
-		if err := writePage(records); err != nil {
-			return err
-		}
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("failed suites: %v; the test output is in %s", failed, ws.dir)
 	}
 	return nil
 }
 
-// compare runs the tests of s with both queues.
-func compare(ctx context.Context, s suite) (*record, error) {
-	original, _, err := test(ctx, s, 3, "go", "test")
-	if err != nil {
-		return nil, err
+// runSuite runs one suite and records its results, even if they are bad.
+func runSuite(ctx context.Context, ws workspace, name string) error {
+	if name == apiServerSuite {
+		return runAPIServerTest(ctx, ws)
 	}
-	typedqueue, messages, err := test(ctx, s, 3, cache("tryout"), "-informers", skip)
-	if err != nil {
-		return nil, err
+	i := slices.IndexFunc(suites, func(s suite) bool { return s.name == name })
+	if i < 0 {
+		return errors.New("no such suite")
 	}
-	version, err := goCommand(ctx, "-C", s.directory(), "list", "-f", "{{.Module.Version}}", s.packages()[0])
-	if err != nil {
-		return nil, err
+	s := suites[i]
+
+	if err := ws.buildTryout(ctx); err != nil {
+		return err
 	}
-	all := maps.Clone(original)
-	maps.Copy(all, typedqueue)
-	names := slices.Sorted(maps.Keys(all))
-	r := &record{Date: time.Now().UTC(), Version: version, Go: runtime.Version(),
-		Packages: len(packagesOf(names)), Tests: len(names), Made: made(messages)}
-	for _, name := range names {
-		o := outcome{name, original.passed(name), typedqueue.passed(name)}
-		r.Original += min(o.Original, 1)
-		r.Typedqueue += min(o.Typedqueue, 1)
-		if o.Original != 1 || o.Typedqueue != 1 {
-			r.Unsteady = append(r.Unsteady, o)
+	if s.needsServers {
+		if err := ws.buildServers(ctx); err != nil {
+			return err
 		}
 	}
-	return r, nil
-}
 
-// buildTools builds tryout, and the servers if the tests of s start them.
-func buildTools(ctx context.Context, s suite) error {
-	if _, err := goCommand(ctx, "build", "-C", "..", "-o", cache("tryout"), "./tryout"); err != nil || !s.Servers {
-		return err
-	}
-	os.Setenv("PATH", cache("")+string(os.PathListSeparator)+os.Getenv("PATH")) // Kubernetes looks there
-	os.Setenv("KUBEBUILDER_ASSETS", cache(""))                                  // controller-runtime looks there
-	_, err := goCommand(ctx, "build", "-o", cache("kube-apiserver"), "k8s.io/kubernetes/cmd/kube-apiserver")
+	rec, err := readRecord(name)
 	if err != nil {
 		return err
 	}
-	_, err = goCommand(ctx, "build", "-o", cache("etcd"), "go.etcd.io/etcd/server/v3")
-	return err
+	if *withMutants {
+		rec.Mutants, err = runMutants(ctx, ws, s, rec)
+	} else {
+		rec, err = runBoth(ctx, ws, s, rec)
+	}
+	if err != nil {
+		return err
+	}
+
+	err = ws.withLock("results", func() error {
+		if err := writeRecord(name, rec); err != nil {
+			return err
+		}
+		return writePage()
+	})
+	return errors.Join(err, rec.check())
+}
+
+// runBoth runs s with client-go and with typedqueue. Of the previous record it
+// keeps at most the baseline, since the mutants were made from older code.
+func runBoth(ctx context.Context, ws workspace, s suite, previous record) (record, error) {
+	version, err := goOutput(ctx, s.dir, "list", "-f={{.Module.Version}}", s.importPaths()[0])
+	if err != nil {
+		return record{}, err
+	}
+	rec := record{Version: version}
+
+	if *reuseBaseline && previous.Version == version {
+		log.Printf("%s: reusing the baseline of %s", s.name, previous.Baseline.Date.Format(time.DateOnly))
+		rec.Baseline = previous.Baseline
+	} else {
+		baseline := testJob{
+			label:    s.name + "-baseline",
+			dir:      s.dir,
+			packages: s.importPaths(),
+			attempts: maxAttempts,
+			timeout:  *timeout,
+		}
+		if rec.Baseline, err = baseline.run(ctx, ws); err != nil {
+			return record{}, err
+		}
+	}
+
+	replaced := testJob{
+		label:         s.name + "-typedqueue",
+		dir:           s.dir,
+		packages:      s.importPaths(),
+		attempts:      maxAttempts,
+		timeout:       *timeout,
+		typedqueueDir: repoRoot,
+	}
+	rec.Typedqueue, err = replaced.run(ctx, ws)
+	return rec, err
+}
+
+// runAPIServerTest runs apiServerTest, and returns an error if it fails, is
+// skipped or does not exist.
+func runAPIServerTest(ctx context.Context, ws workspace) error {
+	if err := ws.buildServers(ctx); err != nil {
+		return err
+	}
+
+	job := testJob{
+		label:    apiServerSuite,
+		dir:      kubeDir,
+		packages: []string{apiServerTest.pkg()},
+		attempts: 1,
+		timeout:  *timeout,
+		flags:    []string{"-run=^" + apiServerTest.name() + "$"},
+	}
+	result, err := job.run(ctx, ws)
+	if err != nil {
+		return err
+	}
+	if result.Tests != 1 || len(result.Failed) > 0 {
+		return fmt.Errorf("%s failed or did not run", apiServerTest)
+	}
+	return nil
 }

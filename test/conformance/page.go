@@ -2,74 +2,114 @@ package main
 
 import (
 	_ "embed"
-	"encoding/json"
-	"errors"
-	"io/fs"
+	"fmt"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 	"text/template"
-	"time"
 )
 
-// A record is the last result of a suite.
-type record struct {
-	Date     time.Time
-	Version  string // of the module with the tests
-	Go       string // the version of Go
-	Packages int    // how many packages have tests
-	Tests    int    // how many were not skipped
+//go:embed page.md.tmpl
+var pageSource string
 
-	Original, Typedqueue int            // how many tests have passed with client-go's queues, and with typedqueue
-	Unsteady             []outcome      `json:",omitempty"` // the tests that have not passed at once with both
-	Made                 map[string]int // "informers by typedqueue": how many tests have used
-	Noticed              map[string]int `json:",omitempty"` // in how many packages tests notice a fault
+var pageTemplate = template.Must(template.New("page").Parse(pageSource))
+
+// A page is the data for pageTemplate.
+type page struct {
+	// These totals cover the suites that exercised typedqueue's work queues.
+	NumSuites      int
+	Tests          int
+	Passed         int
+	BaselinePassed int
+
+	Suites        []suiteRow
+	MutatedSuites []suiteRow
+	NotRun        []string
+	Failures      []failureRow
+	Mutants       []mutant
 }
 
-// An outcome says in which attempt a test has passed with each queue, or 0.
-type outcome struct {
-	Test                 string
-	Original, Typedqueue int
+// A suiteRow describes a suite that has been run.
+type suiteRow struct {
+	record
+	Name    string
+	Counted bool // whether it is part of the totals
 }
 
-const recordsFile = "results.json"
+// A failureRow describes a test that failed at least once.
+type failureRow struct {
+	Test       testID
+	Baseline   string
+	Typedqueue string
+	Reason     string
+}
 
-// readRecords returns the last results, by the names of the suites.
-func readRecords() (map[string]*record, error) {
-	records := make(map[string]*record)
-	content, err := os.ReadFile(recordsFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return records, nil
-	} else if err != nil {
-		return nil, err
+// add adds a suite's results to p.
+func (p *page) add(name string, rec record) {
+	if rec.Typedqueue == nil {
+		p.NotRun = append(p.NotRun, name)
+		return
 	}
-	return records, json.Unmarshal(content, &records)
+
+	row := suiteRow{record: rec, Name: name, Counted: rec.Typedqueue.Queues.Exercised > 0}
+	p.Suites = append(p.Suites, row)
+	if len(rec.Mutants) > 0 {
+		p.MutatedSuites = append(p.MutatedSuites, row)
+	}
+	if row.Counted {
+		p.NumSuites++
+		p.Tests += rec.Baseline.Tests
+		p.Passed += rec.Typedqueue.Passed()
+		p.BaselinePassed += rec.Baseline.Passed()
+	}
+
+	var ids []testID
+	for _, r := range []*result{rec.Baseline, rec.Typedqueue} {
+		ids = append(ids, r.Failed...)
+		ids = slices.AppendSeq(ids, maps.Keys(r.Flaky))
+	}
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		p.Failures = append(p.Failures, failureRow{
+			Test:       id,
+			Baseline:   describeOutcome(rec.Baseline, id),
+			Typedqueue: describeOutcome(rec.Typedqueue, id),
+			Reason:     knownFailures[id].reason,
+		})
+	}
 }
 
-//go:embed page.md
-var page string
+func describeOutcome(r *result, id testID) string {
+	if slices.Contains(r.Failed, id) {
+		return "fails"
+	}
+	if attempt, ok := r.Flaky[id]; ok {
+		return fmt.Sprintf("passes on attempt %d", attempt)
+	}
+	return "passes"
+}
 
-// writePage writes the results to their file, and CONFORMANCE.md.
-func writePage(records map[string]*record) error {
-	content, err := json.MarshalIndent(records, "", "\t")
+// renderPage returns the page for the recorded results.
+func renderPage() (string, error) {
+	p := page{Mutants: mutants}
+	for _, s := range suites {
+		rec, err := readRecord(s.name)
+		if err != nil {
+			return "", err
+		}
+		p.add(s.name, rec)
+	}
+
+	var text strings.Builder
+	err := pageTemplate.Execute(&text, p)
+	return text.String(), err
+}
+
+func writePage() error {
+	text, err := renderPage()
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(recordsFile, append(content, '\n'), 0o666); err != nil {
-		return err
-	}
-	tmpl, err := template.New("").Funcs(template.FuncMap{
-		"record": func(s suite) *record { return records[s.Name] },
-		"reason": func(test string) string { return reasons[test] },
-		"attempt": func(attempt int) string {
-			return [...]string{"fails", "passes", "passes in attempt 2", "passes in attempt 3"}[attempt]
-		},
-	}).Parse(page)
-	if err != nil {
-		return err
-	}
-	file, err := os.Create("CONFORMANCE.md")
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	return tmpl.Execute(file, map[string]any{"Suites": suites, "Faults": faults})
+	return os.WriteFile(pageFile, []byte(text), 0o666)
 }

@@ -1,7 +1,7 @@
 //go:build never
 
-// Package projects has the requirements of the projects whose tests conformance runs, apart from those
-// of Kubernetes itself. The imports make go mod tidy keep them.
+// Package projects pins the third-party projects whose tests the conformance
+// command runs. Its imports keep go mod tidy from dropping them.
 package projects
 
 import (
