@@ -269,3 +269,36 @@ func TestInterruptedBatchKeepsItsSuccesses(t *testing.T) {
 		checkIncomplete(t, err, IncompleteError[string]{Remaining: []string{"b"}, Cause: errStopped})
 	})
 }
+
+func TestItemErrorsBackOffWithIndependentJitter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		errs := ItemErrors[string]{"a": errTest, "b": errTest}
+		backend := fakeBackend[[]string]{results: []error{errs}}
+		r := newTestRunner[string]()
+		r.Queue.Limiter = nil // the default backoff has jitter
+		r.ProcessBatch = backend.call
+		r.BatchSize = 2
+		r.Queue.AddAll("a", "b")
+
+		runToSuccess(t, r)
+		checkEqual(t, "number of calls", len(backend.args), 3)
+	})
+}
+
+func TestItemErrorsOfNestedRunnerDoNotApplyToOuterBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inner := newTestRunner("a")
+		inner.Process = alwaysReturn[string](ItemErrors[string]{"a": errTest})
+		inner.MaxAttempts = 1
+		var backend fakeBackend[[]string]
+		inner.OnFailure = func(f Failure[string]) { backend.results = []error{f.Err} }
+		inner.RunUntilIdle(t.Context())
+
+		outer := newTestRunner("a", "b")
+		outer.ProcessBatch = backend.call
+		outer.BatchSize = 2
+
+		runToSuccess(t, outer)
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+	})
+}

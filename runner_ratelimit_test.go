@@ -197,3 +197,31 @@ func TestRunEndsIfRateLimitStopsGrantingTokens(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitForTokenDoesNotHoldUpOtherConsumers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("takes the token")
+		r.Process = alwaysReturn[string](nil)
+		r.RateLimit = rate.NewLimiter(rate.Every(time.Hour), 1)
+		go r.Run(t.Context())
+		synctest.Wait() // the worker is now the first to be woken
+
+		r.Queue.AddAfter("a", time.Second)
+		if item, err := r.Queue.GetContext(stopAfter(t, time.Minute)); item != "a" {
+			t.Errorf("GetContext() = %q, %v; want %q, nil", item, err, "a")
+		}
+	})
+}
+
+func TestDrainEndsWaitForTokenWhileAnotherConsumerIsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("held elsewhere", "takes the token", "waits")
+		r.Process = alwaysReturn[string](nil)
+		r.RateLimit = rate.NewLimiter(rate.Every(time.Hour), 1)
+		r.Queue.Get()
+		go r.Queue.Drain(stopAfter(t, time.Second))
+
+		runUntilShutDown(t, r)
+		checkEqual(t, "end of the run", elapsed(), time.Second)
+	})
+}

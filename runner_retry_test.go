@@ -530,3 +530,18 @@ func TestRunnerSpreadsRetriesAfterLongOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestRequeueAfterDoesNotShortenDebounceFromItsAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{
+			latency: 2 * time.Second,
+			results: []error{RequeueAfter(time.Second)},
+		}
+		r := newTestRunner("a")
+		r.Process = backend.call
+		time.AfterFunc(time.Second, func() { r.Queue.Debounce("a", 10*time.Second, 0) })
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 11))
+	})
+}
