@@ -8,21 +8,41 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 )
 
-// Manager returns mgr, but gives each controller that is added to it from now on a queue made by [NewQueue],
-// even if its options have another NewQueue. Controllers that controller-runtime has not made, or whose
-// requests are not reconcile.Requests, keep their queues.
-func Manager(mgr manager.Manager) manager.Manager { return managerWithQueues{mgr} }
+// Manager wraps mgr so that every controller added through the result uses
+// [NewQueue], overriding the controller's own NewQueue option. A controller
+// keeps its queue if it was not created by controller-runtime, or if its request
+// type is not [reconcile.Request].
+//
+// Manager panics if mgr is nil.
+func Manager(mgr manager.Manager) manager.Manager {
+	if mgr == nil {
+		panic("typedqueue: nil manager")
+	}
+	return queueReplacingManager{Manager: mgr}
+}
 
-type managerWithQueues struct{ manager.Manager }
+type queueReplacingManager struct {
+	manager.Manager
+}
 
-func (m managerWithQueues) Add(r manager.Runnable) error {
-	c := reflect.Indirect(reflect.ValueOf(r))
-	if _, ok := r.(controller.Controller); ok && c.Kind() == reflect.Struct {
-		newQueue := reflect.ValueOf(NewQueue[reconcile.Request])
-		field := c.FieldByName("NewQueue") // it is exported, although the type of c is internal
-		if field.CanSet() && field.Type() == newQueue.Type() {
-			field.Set(newQueue)
-		}
+func (m queueReplacingManager) Add(r manager.Runnable) error {
+	if c, ok := r.(controller.Controller); ok {
+		replaceQueue(c)
 	}
 	return m.Manager.Add(r)
+}
+
+// replaceQueue sets c's NewQueue field, if it has one. The field is exported
+// but belongs to an internal type, so only reflection can reach it.
+func replaceQueue(c controller.Controller) {
+	v := reflect.Indirect(reflect.ValueOf(c))
+	if v.Kind() != reflect.Struct {
+		return
+	}
+
+	field := v.FieldByName("NewQueue")
+	newQueue := reflect.ValueOf(NewQueue[reconcile.Request])
+	if field.CanSet() && field.Type() == newQueue.Type() {
+		field.Set(newQueue)
+	}
 }

@@ -1,201 +1,155 @@
 package kube
 
 import (
-	"math"
 	"reflect"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/util/workqueue"
+	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
 
 	"example.com/typedqueue"
 )
 
-// ReportMetrics makes q report to provider under name, as the queues of client-go do. It sets
-// q.OnGet and q.OnDone, which go on calling the functions that were there, so it must be called
-// before q is used. To report on a RateLimitingQueue r, pass &r.Queue.
+// ReportMetrics makes q report client-go's workqueue metrics to provider under
+// the given name. For a RateLimitingQueue r, pass &r.Queue. It wraps q.OnGet and
+// q.OnDone, so call it after setting those fields and before using q.
 //
-// The metrics are updated by each Get and Done, and by update. Call update before the metrics are
-// read, or every few seconds. Otherwise they do not change while all workers hang. The metrics are
-// called with a lock held, so they must not use q.
+// The metrics are refreshed by every Get and Done, and by the returned update
+// function. Call update before each scrape or every few seconds, or the metrics
+// will freeze when all workers hang. The provider's metrics must not use q.
 //
 // ReportMetrics panics if provider or q is nil.
-func ReportMetrics[T comparable](provider workqueue.MetricsProvider, name string, q *typedqueue.Queue[T]) (update func()) {
+func ReportMetrics[T comparable](
+	provider workqueue.MetricsProvider, name string, q *typedqueue.Queue[T],
+) (update func()) {
 	if provider == nil {
 		panic("typedqueue: nil MetricsProvider")
 	}
 	if q == nil {
 		panic("typedqueue: nil queue")
 	}
+
 	r := &reporter{
+		stats:      q.Stats,
 		depth:      provider.NewDepthMetric(name),
 		adds:       provider.NewAddsMetric(name),
 		retries:    provider.NewRetriesMetric(name),
 		unfinished: provider.NewUnfinishedWorkSecondsMetric(name),
 		longest:    provider.NewLongestRunningProcessorSecondsMetric(name),
 	}
-	update = func() { r.update(q.Stats) }
-	q.OnGet = observe(provider.NewLatencyMetric(name), update, q.OnGet)
-	q.OnDone = observe(provider.NewWorkDurationMetric(name), update, q.OnDone)
-	return update
+	q.OnGet = instrumentHook(q.OnGet, provider.NewLatencyMetric(name), r)
+	q.OnDone = instrumentHook(q.OnDone, provider.NewWorkDurationMetric(name), r)
+	return r.update
 }
 
-// observe returns a function that adds a duration to h, and then calls update and next.
-func observe[T any](h workqueue.HistogramMetric, update func(), next func(T, time.Duration)) func(T, time.Duration) {
+// A hook is the type of Queue.OnGet and Queue.OnDone.
+type hook[T any] func(item T, d time.Duration)
+
+// instrumentHook returns a hook that records its duration in histogram, updates
+// r, and then calls next if it is non-nil.
+func instrumentHook[T any](next hook[T], histogram workqueue.HistogramMetric, r *reporter) hook[T] {
 	return func(item T, d time.Duration) {
-		h.Observe(d.Seconds())
-		update()
+		histogram.Observe(d.Seconds())
+		r.update()
 		if next != nil {
 			next(item, d)
 		}
 	}
 }
 
-// reporter updates the metrics that come from the Stats of a queue.
+// A reporter copies a queue's Stats to client-go metrics.
 type reporter struct {
-	depth               workqueue.GaugeMetric
-	adds, retries       workqueue.CounterMetric
-	unfinished, longest workqueue.SettableGaugeMetric
+	stats      func() typedqueue.Stats
+	depth      workqueue.GaugeMetric
+	adds       workqueue.CounterMetric
+	retries    workqueue.CounterMetric
+	unfinished workqueue.SettableGaugeMetric
+	longest    workqueue.SettableGaugeMetric
 
-	mu       sync.Mutex       // held from reading the Stats until the metrics show them
-	reported typedqueue.Stats // what the metrics show
+	mu       sync.Mutex       // serializes updates, so that none applies stale Stats
+	reported typedqueue.Stats // as of the last update
 }
 
-func (r *reporter) update(stats func() typedqueue.Stats) {
+func (r *reporter) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last, now := r.reported, stats()
-	r.reported = now
-	for range now.Ready - last.Ready {
+
+	// The depth and the counters move in steps of one. A negative range is empty.
+	current := r.stats()
+	for range current.Ready - r.reported.Ready {
 		r.depth.Inc()
 	}
-	for range last.Ready - now.Ready {
+	for range r.reported.Ready - current.Ready {
 		r.depth.Dec()
 	}
-	for range now.Adds - last.Adds {
+	for range current.Adds - r.reported.Adds {
 		r.adds.Inc()
 	}
-	for range now.Retries - last.Retries {
+	for range current.Retries - r.reported.Retries {
 		r.retries.Inc()
 	}
-	r.unfinished.Set(now.UnfinishedWork.Seconds())
-	r.longest.Set(now.LongestProcessing.Seconds())
+
+	r.unfinished.Set(current.UnfinishedWork.Seconds())
+	r.longest.Set(current.LongestProcessing.Seconds())
+	r.reported = current
 }
 
-// withoutDepth is a MetricsProvider whose depth is not exported.
-type withoutDepth struct{ workqueue.MetricsProvider }
+// controllerRuntimeProvider returns the provider behind controller-runtime's
+// workqueue metrics, or nil if it cannot be found. The provider is internal, but
+// priorityqueue.New stores it in the options as their default.
+var controllerRuntimeProvider = sync.OnceValue(func() workqueue.MetricsProvider {
+	var opts *priorityqueue.Opts[int]
+	q := priorityqueue.New("", func(o *priorityqueue.Opts[int]) { opts = o })
+	q.ShutDown()
+	return opts.MetricProvider
+})
 
-func (withoutDepth) NewDepthMetric(string) workqueue.GaugeMetric { return new(number) }
+// A priorityGauge is controller-runtime's depth metric, which is labeled by
+// priority.
+type priorityGauge interface {
+	Inc(priority int)
+	Dec(priority int)
+}
 
-// depthReporter returns a function that updates controller-runtime's depth metric of the queue called
-// name. It must be told how many items are ready with each priority.
-func depthReporter(provider workqueue.MetricsProvider, name string) func(ready map[int]int) {
-	newMetric := reflect.ValueOf(provider).MethodByName("NewDepthMetricWithPriority") // returns a type of an internal package
-	metric := newMetric.Call([]reflect.Value{reflect.ValueOf(name)})[0].Interface().(interface {
-		Inc(priority int)
-		Dec(priority int)
-	})
-	var reported map[int]int
-	return func(ready map[int]int) {
-		for priority, n := range ready {
-			for range n - reported[priority] {
-				metric.Inc(priority)
-			}
+// newPriorityGauge returns provider's priorityGauge for the named queue, and
+// reports whether it offers one. It needs reflection because the method's
+// signature mentions an internal type.
+func newPriorityGauge(provider workqueue.MetricsProvider, name string) (priorityGauge, bool) {
+	method := reflect.ValueOf(provider).MethodByName("NewDepthMetricWithPriority")
+	if !method.IsValid() {
+		return nil, false
+	}
+	results := method.Call([]reflect.Value{reflect.ValueOf(name)})
+	return reflect.TypeAssert[priorityGauge](results[0])
+}
+
+// A depthReporter copies a queue's depth by priority to a priorityGauge.
+type depthReporter struct {
+	gauge    priorityGauge
+	reported map[int]int // as of the last update
+}
+
+func (r *depthReporter) update(lenByPriority map[int]int) {
+	for priority, n := range lenByPriority {
+		for range n - r.reported[priority] {
+			r.gauge.Inc(priority)
 		}
-		for priority, n := range reported {
-			for range n - ready[priority] {
-				metric.Dec(priority)
-			}
+	}
+	for priority, n := range r.reported {
+		for range n - lenByPriority[priority] {
+			r.gauge.Dec(priority)
 		}
-		reported = ready
 	}
+	r.reported = lenByPriority
 }
 
-// A StatsProvider is a workqueue.MetricsProvider that turns the metrics of queues of client-go and
-// controller-runtime into typedqueue.Stats. Pass it in the configuration of these queues, and give
-// them names: a queue without a name reports nothing. The zero StatsProvider is ready to use.
-type StatsProvider struct{ queues sync.Map } // of *ReportedQueue, by name
-
-var _ workqueue.MetricsProvider = (*StatsProvider)(nil)
-
-// Queue returns what the queue called name reports. The queue need not exist yet. Queues with the
-// same name are counted together.
-func (p *StatsProvider) Queue(name string) *ReportedQueue {
-	q, _ := p.queues.LoadOrStore(name, new(ReportedQueue))
-	return q.(*ReportedQueue)
+// A providerWithoutDepth discards the plain depth metric, which would count the
+// items of a depthReporter a second time.
+type providerWithoutDepth struct {
+	workqueue.MetricsProvider
 }
 
-// NewDepthMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewDepthMetric(name string) workqueue.GaugeMetric {
-	return &p.Queue(name).ready
+func (providerWithoutDepth) NewDepthMetric(string) workqueue.GaugeMetric {
+	return new(countMetric)
 }
-
-// NewAddsMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewAddsMetric(name string) workqueue.CounterMetric {
-	return &p.Queue(name).adds
-}
-
-// NewRetriesMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewRetriesMetric(name string) workqueue.CounterMetric {
-	return &p.Queue(name).retries
-}
-
-// NewLatencyMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewLatencyMetric(name string) workqueue.HistogramMetric {
-	return observer(p.Queue(name).gets.Inc) // called when an item is handed out
-}
-
-// NewWorkDurationMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewWorkDurationMetric(name string) workqueue.HistogramMetric {
-	return observer(p.Queue(name).dones.Inc) // called when an item is done
-}
-
-// NewUnfinishedWorkSecondsMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewUnfinishedWorkSecondsMetric(name string) workqueue.SettableGaugeMetric {
-	return &p.Queue(name).unfinished
-}
-
-// NewLongestRunningProcessorSecondsMetric implements workqueue.MetricsProvider.
-func (p *StatsProvider) NewLongestRunningProcessorSecondsMetric(name string) workqueue.SettableGaugeMetric {
-	return &p.Queue(name).longest
-}
-
-// A ReportedQueue is what a StatsProvider knows about a queue. The functions WatchFIFO of the
-// modules page and prometheus accept it.
-type ReportedQueue struct{ ready, gets, dones, adds, retries, unfinished, longest number }
-
-// Stats returns what the queue has reported. Unlike in typedqueue, Ready includes items that were
-// added while they are being processed, and Retries includes all items that were added with a
-// delay. The times can be half a second old. What client-go has no metric for, such as Waiting, is 0.
-func (q *ReportedQueue) Stats() typedqueue.Stats {
-	dones := q.dones.Load() // before gets, so that Processing is not negative
-	s := typedqueue.Stats{
-		Ready:      int(q.ready.Load()),
-		Processing: int(q.gets.Load() - dones),
-		Adds:       uint64(q.adds.Load()),
-		Dones:      uint64(dones),
-		Retries:    uint64(q.retries.Load()),
-	}
-	if s.Processing > 0 { // after a shutdown the queue no longer updates the times
-		s.UnfinishedWork, s.LongestProcessing = time.Duration(q.unfinished.Load()), time.Duration(q.longest.Load())
-	}
-	return s
-}
-
-// Keys returns nil, because queues do not report their items.
-func (q *ReportedQueue) Keys() []string { return nil }
-
-// ShuttingDown returns false, because queues do not report that either.
-func (q *ReportedQueue) ShuttingDown() bool { return false }
-
-// number is a metric: a count, or a time in nanoseconds.
-type number struct{ atomic.Int64 }
-
-func (n *number) Inc()                { n.Add(1) }
-func (n *number) Dec()                { n.Add(-1) }
-func (n *number) Set(seconds float64) { n.Store(int64(math.Round(seconds * float64(time.Second)))) }
-
-type observer func()
-
-func (o observer) Observe(float64) { o() }

@@ -1,199 +1,162 @@
 package kube_test
 
 import (
-	"math/rand/v2"
-	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"k8s.io/client-go/util/workqueue"
-	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
+	"pgregory.net/rapid"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
 )
 
-// A testProvider also remembers what the histograms observe.
-type testProvider struct {
+// A histogramProvider records the observations of a queue's two histograms.
+type histogramProvider struct {
 	kube.StatsProvider
-	waited, worked histogram
+	latency      histogram
+	workDuration histogram
+}
+
+func (p *histogramProvider) NewLatencyMetric(string) workqueue.HistogramMetric {
+	return &p.latency
+}
+
+func (p *histogramProvider) NewWorkDurationMetric(string) workqueue.HistogramMetric {
+	return &p.workDuration
 }
 
 type histogram []float64
 
 func (h *histogram) Observe(seconds float64) { *h = append(*h, seconds) }
 
-func (p *testProvider) NewLatencyMetric(name string) workqueue.HistogramMetric {
-	return both{p.StatsProvider.NewLatencyMetric(name), &p.waited}
-}
-
-func (p *testProvider) NewWorkDurationMetric(name string) workqueue.HistogramMetric {
-	return both{p.StatsProvider.NewWorkDurationMetric(name), &p.worked}
-}
-
-type both [2]workqueue.HistogramMetric
-
-func (b both) Observe(seconds float64) {
-	b[0].Observe(seconds)
-	b[1].Observe(seconds)
-}
-
-// reportable returns s without the values for which client-go has no metrics.
-func reportable(s typedqueue.Stats) typedqueue.Stats {
-	s.Waiting, s.Failing, s.Merged, s.Dropped, s.StrayDones = 0, 0, 0, 0, 0
-	return s
-}
-
-func checkStats(t *testing.T, when string, got, want typedqueue.Stats) {
-	t.Helper()
-	if got != want {
-		t.Errorf("%s: got %+v, want %+v", when, got, want)
-	}
-}
-
-func TestReportMetrics(t *testing.T) {
+func TestReportMetricsObservesDurationsAndKeepsHooks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p testProvider
-		var q typedqueue.RateLimitingQueue[string]
-		var got, done []string
-		q.OnGet = func(item string, _ time.Duration) { got = append(got, item) }
-		q.OnDone = func(item string, _ time.Duration) { done = append(done, item) }
-		update := kube.ReportMetrics(&p, "pods", &q.Queue)
+		var started, completed []string
+		q := typedqueue.Queue[string]{
+			OnGet:  func(item string, _ time.Duration) { started = append(started, item) },
+			OnDone: func(item string, _ time.Duration) { completed = append(completed, item) },
+		}
+		var provider histogramProvider
+		kube.ReportMetrics(&provider, "pods", &q)
 
-		q.AddAll("a", "b", "c")
+		q.AddAll("a", "b")
 		time.Sleep(2 * time.Second)
 		q.Get()
-		checkStats(t, "after Get", p.Queue("pods").Stats(), typedqueue.Stats{Ready: 2, Processing: 1, Adds: 3})
 		q.Get()
 		time.Sleep(3 * time.Second)
-		q.AddRateLimited("a")
 		q.Done("a")
-		want := typedqueue.Stats{Ready: 1, Processing: 1, Adds: 4, Dones: 1, Retries: 1, UnfinishedWork: 3 * time.Second, LongestProcessing: 3 * time.Second}
-		checkStats(t, "after Done", p.Queue("pods").Stats(), want)
 
-		q.Add("d")
-		checkStats(t, "before update", p.Queue("pods").Stats(), want)
-		update()
-		want.Ready, want.Adds = 2, 5
-		checkStats(t, "after update", p.Queue("pods").Stats(), want)
-
-		if !slices.Equal(p.waited, histogram{2, 2}) || !slices.Equal(p.worked, histogram{3}) {
-			t.Errorf("waited %v, worked %v", p.waited, p.worked)
-		}
-		if !slices.Equal(got, []string{"a", "b"}) || !slices.Equal(done, []string{"a"}) {
-			t.Errorf("OnGet was called for %q, OnDone for %q", got, done)
-		}
+		checkEqual(t, "latency", provider.latency, histogram{2, 2})
+		checkEqual(t, "work duration", provider.workDuration, histogram{3})
+		checkEqual(t, "OnGet calls", started, []string{"a", "b"})
+		checkEqual(t, "OnDone calls", completed, []string{"a"})
 	})
 }
 
-func TestReportMetrics_Randomly(t *testing.T) {
+func TestReportMetricsRefreshesOnGetDoneAndUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p kube.StatsProvider
-		q := typedqueue.RateLimitingQueue[int]{Limiter: typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, time.Minute)}
-		update := kube.ReportMetrics(&p, "pods", &q.Queue)
-		random := rand.New(rand.NewPCG(1, 2))
-		for range 2000 {
-			item := random.IntN(5)
-			switch random.IntN(5) {
-			case 0:
-				q.Add(item)
-			case 1:
-				q.AddRateLimited(item)
-			case 2:
-				q.TryGet()
-			case 3:
-				q.Done(item)
-			case 4:
-				time.Sleep(time.Duration(random.IntN(1e9)))
-			}
-			update()
-			checkStats(t, "after update", p.Queue("pods").Stats(), reportable(q.Stats()))
+		var queue typedqueue.RateLimitingQueue[string]
+		provider := new(kube.StatsProvider)
+		update := kube.ReportMetrics(provider, "pods", &queue.Queue)
+		reported := provider.Queue("pods")
+
+		queue.AddAll("a", "b", "c")
+		queue.Get()
+		want := typedqueue.Stats{Ready: 2, Processing: 1, Adds: 3}
+		checkEqual(t, "metrics after Get", reported.Stats(), want)
+
+		queue.Get()
+		time.Sleep(3 * time.Second)
+		queue.AddRateLimited("a")
+		queue.Done("a")
+		want = typedqueue.Stats{
+			Ready:             1,
+			Processing:        1,
+			Adds:              4,
+			Completed:         1,
+			Retries:           1,
+			UnfinishedWork:    3 * time.Second,
+			LongestProcessing: 3 * time.Second,
 		}
+		checkEqual(t, "metrics after Done", reported.Stats(), want)
+
+		queue.Add("d")
+		checkEqual(t, "metrics after Add", reported.Stats(), want)
+
+		update()
+		want.Ready++
+		want.Adds++
+		checkEqual(t, "metrics after update", reported.Stats(), want)
 	})
 }
 
-// After the last Done the metrics are right, in whatever order the workers update them.
-func TestReportMetrics_Concurrently(t *testing.T) {
-	var p kube.StatsProvider
-	var queues sync.WaitGroup
-	for range 2 { // of the same name
-		var q typedqueue.Queue[string]
-		update := kube.ReportMetrics(&p, "pods", &q)
-		for range 3 {
-			queues.Go(func() {
+func TestReportMetricsAgreesWithStats(t *testing.T) {
+	ignoreUnreported := cmpopts.IgnoreFields(typedqueue.Stats{},
+		"Delayed", "Failing", "Deduplicated", "UnmatchedDones")
+	items := rapid.IntRange(1, 5)
+
+	rapid.Check(t, func(t *rapid.T) {
+		rapid.SyncTest(t, func(t *rapid.T) {
+			var provider kube.StatsProvider
+			var q typedqueue.RateLimitingQueue[int]
+			q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, time.Minute)
+			update := kube.ReportMetrics(&provider, "pods", &q.Queue)
+
+			t.Repeat(map[string]func(*rapid.T){
+				"Add":            func(t *rapid.T) { q.Add(items.Draw(t, "item")) },
+				"AddRateLimited": func(t *rapid.T) { q.AddRateLimited(items.Draw(t, "item")) },
+				"TryGet":         func(t *rapid.T) { q.TryGet() },
+				"Done":           func(t *rapid.T) { q.Done(items.Draw(t, "item")) },
+				"wait":           func(t *rapid.T) { advance(time.Second / 3) },
+				"": func(t *rapid.T) { // runs after every action
+					update()
+					got := provider.Queue("pods").Stats()
+					if diff := cmp.Diff(q.Stats(), got, ignoreUnreported); diff != "" {
+						t.Fatalf("metrics mismatch (-want +got):\n%s", diff)
+					}
+				},
+			})
+		})
+	})
+}
+
+func TestReportMetricsIsExactAfterConcurrentUpdates(t *testing.T) {
+	const numQueues, numWorkers, numItems = 2, 3, 1000
+	var provider kube.StatsProvider
+	var wg sync.WaitGroup
+	for range numQueues {
+		var q typedqueue.Queue[int]
+		update := kube.ReportMetrics(&provider, "shared", &q)
+		for range numWorkers {
+			wg.Go(func() {
 				for range q.Consume(t.Context()) {
 				}
 			})
 		}
-		queues.Go(func() {
-			for i := range 1000 {
-				q.Add(strconv.Itoa(i))
+		wg.Go(func() {
+			for item := range numItems {
+				q.Add(item)
 				update()
 			}
 			q.ShutDown()
 		})
 	}
-	queues.Wait()
-	checkStats(t, "at the end", p.Queue("pods").Stats(), typedqueue.Stats{Adds: 2000, Dones: 2000})
+	wg.Wait()
+
+	want := typedqueue.Stats{Adds: numQueues * numItems, Completed: numQueues * numItems}
+	checkEqual(t, "metrics", provider.Queue("shared").Stats(), want)
 }
 
-func TestReportMetrics_Nil(t *testing.T) {
-	for want, f := range map[string]func(){
-		"typedqueue: nil MetricsProvider": func() { kube.ReportMetrics(nil, "pods", new(typedqueue.Queue[int])) },
-		"typedqueue: nil queue":           func() { kube.ReportMetrics[int](new(kube.StatsProvider), "pods", nil) },
-	} {
-		func() {
-			defer func() {
-				if r := recover(); r != want {
-					t.Errorf("panic: %v, want %s", r, want)
-				}
-			}()
-			f()
-		}()
-	}
-}
-
-func TestStatsProvider(t *testing.T) {
-	for library, newQueue := range map[string]func(limiter, *kube.StatsProvider) queue{
-		"client-go": func(l limiter, p *kube.StatsProvider) queue {
-			return workqueue.NewTypedRateLimitingQueueWithConfig(l, workqueue.TypedRateLimitingQueueConfig[string]{Name: "pods", MetricsProvider: p})
-		},
-		"controller-runtime": func(l limiter, p *kube.StatsProvider) queue {
-			return priorityqueue.New("pods", func(o *priorityqueue.Opts[string]) { o.RateLimiter, o.MetricProvider = l, p })
-		},
-	} {
-		t.Run(library, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var p kube.StatsProvider
-				testStatsProvider(t, &p, newQueue(typedqueue.NewItemExponentialFailureRateLimiter[string](time.Second, time.Hour), &p))
-			})
-		})
-	}
-}
-
-// testStatsProvider uses q, which reports to p, and shuts it down.
-func testStatsProvider(t *testing.T, p *kube.StatsProvider, q queue) {
-	check := func(when string, want typedqueue.Stats) {
-		t.Helper()
-		synctest.Wait()
-		checkStats(t, when, p.Queue("pods").Stats(), want)
-	}
-	q.Add("a")
-	q.Add("b")
-	q.AddRateLimited("c")
-	check("two ready, one waiting", typedqueue.Stats{Ready: 2, Adds: 2, Retries: 1})
-	time.Sleep(100 * time.Millisecond)
-	q.Get()
-	q.Get()
-	check("two processing", typedqueue.Stats{Processing: 2, Adds: 2, Retries: 1})
-	time.Sleep(500 * time.Millisecond)
-	check("half a second later", typedqueue.Stats{Processing: 2, Adds: 2, Retries: 1, UnfinishedWork: 800 * time.Millisecond, LongestProcessing: 400 * time.Millisecond})
-	q.Done("a")
-	time.Sleep(500 * time.Millisecond)
-	q.ShutDown()
-	q.Done("b")
-	check("after shutdown", typedqueue.Stats{Ready: 1, Adds: 3, Dones: 2, Retries: 1})
+func TestReportMetricsPanicsOnNil(t *testing.T) {
+	checkPanic(t, "typedqueue: nil MetricsProvider", func() {
+		kube.ReportMetrics(nil, "pods", new(typedqueue.Queue[int]))
+	})
+	checkPanic(t, "typedqueue: nil queue", func() {
+		kube.ReportMetrics[int](new(kube.StatsProvider), "pods", nil)
+	})
 }

@@ -2,112 +2,159 @@ package kube
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/ptr"
 	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"example.com/typedqueue"
 )
 
-// NewQueue returns a [PriorityQueue] with the given limiter, and with RetryOnAdd. Use it in the options
-// of a controller-runtime controller:
+// The queues implement their counterparts' interfaces, and the rate limiters are
+// interchangeable in both directions.
+var (
+	_ workqueue.TypedInterface[int]             = (*typedqueue.Queue[int])(nil)
+	_ workqueue.TypedDelayingInterface[int]     = (*typedqueue.DelayingQueue[int])(nil)
+	_ workqueue.TypedRateLimitingInterface[int] = (*typedqueue.RateLimitingQueue[int])(nil)
+	_ priorityqueue.PriorityQueue[int]          = (*PriorityQueue[int])(nil)
+
+	_ workqueue.TypedRateLimiter[int] = typedqueue.RateLimiter[int](nil)
+	_ typedqueue.RateLimiter[int]     = workqueue.TypedRateLimiter[int](nil)
+)
+
+// These match controller-runtime's own priority queue.
+const (
+	metricsInterval = 500 * time.Millisecond
+	logInterval     = 10 * time.Second
+	logVerbosity    = 5
+)
+
+// A PriorityQueue is a [typedqueue.RateLimitingQueue] that implements
+// controller-runtime's [priorityqueue.PriorityQueue], so a controller reconciles
+// real changes ahead of the initial list and resyncs.
 //
-//	controller.Options{NewQueue: kube.NewQueue[reconcile.Request]}
-//
-// Like the queue that it replaces, it reports the workqueue metrics of controller-runtime under name,
-// unless that is empty, and logs what it contains every ten seconds at level 5, until it is shut down.
-func NewQueue[T comparable](name string, limiter workqueue.TypedRateLimiter[T]) workqueue.TypedRateLimitingInterface[T] {
-	q := new(PriorityQueue[T])
-	q.Limiter = limiter
-	q.RetryOnAdd = true
-	if provider := metricsProvider(); provider != nil && name != "" {
-		q.retries = provider.NewRetriesMetric(name)
-		update, updateDepth := ReportMetrics(withoutDepth{provider}, name, &q.Queue), depthReporter(provider, name)
-		q.every(500*time.Millisecond, func() {
-			update()
-			updateDepth(q.Priorities())
-		})
-	}
-	logger := log.Log.WithValues("controller", name)
-	q.every(10*time.Second, func() {
-		if l := logger.V(5); l.Enabled() {
-			l.Info("workqueue_items", "items", q.Snapshot())
-		}
-	})
-	return q
-}
-
-// metricsProvider returns the provider of controller-runtime's workqueue metrics. It is in an internal
-// package, but New puts it into options that have none. If a future version does not, there are no metrics.
-var metricsProvider = sync.OnceValue(func() workqueue.MetricsProvider {
-	var options *priorityqueue.Opts[int]
-	priorityqueue.New("", func(o *priorityqueue.Opts[int]) { options = o }).ShutDown()
-	return options.MetricProvider
-})
-
-// every calls f again and again, until q is shut down.
-func (q *PriorityQueue[T]) every(interval time.Duration, f func()) {
-	time.AfterFunc(interval, func() {
-		if !q.ShuttingDown() {
-			f()
-			q.every(interval, f)
-		}
-	})
-}
-
-// A PriorityQueue is a RateLimitingQueue that controller-runtime uses like its own priority queue:
-// objects from the first list, and those that have not changed, come last. Make it with [NewQueue].
+// Create one with [NewQueue]. Its fields, including promoted ones such as
+// MinInterval and GroupBy, may be set before first use.
 type PriorityQueue[T comparable] struct {
 	typedqueue.RateLimitingQueue[T]
 
-	// These fields of RateLimitingQueue cannot be set here. The first three are for Run, but
-	// controller-runtime runs the workers itself: to give up, return a reconcile.TerminalError. The other
-	// two are used by the metrics.
-	MaxAttempts, OnFailure, Grace, OnGet, OnDone cannotBeSet
+	// OnGet, if non-nil, is called as described for [typedqueue.Queue.OnGet].
+	// The embedded queue's own hook updates the metrics and then calls this one.
+	OnGet func(item T, waited time.Duration)
 
-	retries workqueue.CounterMetric // nil if there are no metrics
+	// OnDone is the equivalent for [typedqueue.Queue.OnDone].
+	OnDone func(item T, worked time.Duration)
+
+	retries workqueue.CounterMetric // nil if the queue has no metrics
 }
 
-type cannotBeSet struct{}
-
-// AddWithOpts adds items as o says. If o asks for both a delay and a rate limit, it adds them after
-// each.
-func (q *PriorityQueue[T]) AddWithOpts(o priorityqueue.AddOpts, items ...T) {
-	priority := 0
-	if o.Priority != nil {
-		priority = *o.Priority
+// NewQueue returns a [*PriorityQueue] that uses limiter and has RetryOnAdd set.
+// Its signature fits the options of a controller-runtime controller:
+//
+//	controller.Options{NewQueue: kube.NewQueue[reconcile.Request]}
+//
+// Like the queue it replaces, it reports controller-runtime's workqueue metrics
+// unless name is empty, and logs its contents every ten seconds at verbosity 5.
+// Both continue until it is shut down, which a controller does when it stops.
+func NewQueue[T comparable](
+	name string, limiter workqueue.TypedRateLimiter[T],
+) workqueue.TypedRateLimitingInterface[T] {
+	q := new(PriorityQueue[T])
+	q.Limiter = limiter
+	q.RetryOnAdd = true
+	q.Queue.OnGet = func(item T, waited time.Duration) {
+		if q.OnGet != nil {
+			q.OnGet(item, waited)
+		}
 	}
+	q.Queue.OnDone = func(item T, worked time.Duration) {
+		if q.OnDone != nil {
+			q.OnDone(item, worked)
+		}
+	}
+
+	q.startMetrics(name)
+	q.startLogging(name)
+	return q
+}
+
+// AddWithOpts adds items with the priority and delay given by opts. If opts has
+// both After and RateLimited, each item is added twice: after that delay and
+// after its backoff.
+func (q *PriorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
+	priority := ptr.Deref(opts.Priority, 0)
 	for _, item := range items {
-		if o.RateLimited {
+		if opts.RateLimited {
 			q.AddRateLimitedWithPriority(item, priority)
 		}
-		if o.After > 0 || !o.RateLimited {
-			q.AddAfterWithPriority(item, o.After, priority)
+		if opts.After > 0 || !opts.RateLimited {
+			q.AddAfterWithPriority(item, opts.After, priority)
 		}
 	}
 }
 
-// AddAfter adds item with priority 0 after delay.
+// AddAfter is like AddAfterWithPriority with priority 0.
 func (q *PriorityQueue[T]) AddAfter(item T, delay time.Duration) {
 	q.AddAfterWithPriority(item, delay, 0)
 }
 
-// AddAfterWithPriority adds item after delay. In the metrics, a delay counts as a retry.
+// AddAfterWithPriority schedules item to be added after delay. As in
+// controller-runtime, a positive delay counts as a retry in the metrics.
 func (q *PriorityQueue[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
+	q.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
 	if delay > 0 && q.retries != nil {
 		q.retries.Inc()
 	}
-	q.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
 }
 
-// ShutDown shuts the queue down, and nothing is handed out any more, because a controller must not
-// continue when its manager stops or is no longer the leader.
+// ShutDown shuts the queue down. Unlike [typedqueue.Queue.ShutDown], it also
+// stops the delivery of ready items, because a controller must not keep working
+// after its manager has stopped or lost the leader election.
 func (q *PriorityQueue[T]) ShutDown() {
+	// With a canceled context, Drain stops delivery without waiting.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	q.Drain(ctx)                   // does not wait
-	q.RateLimitingQueue.ShutDown() // ends a ShutDownWithDrain
+	q.Drain(ctx)
+
+	// Release any caller of ShutDownWithDrain.
+	q.RateLimitingQueue.ShutDown()
+}
+
+func (q *PriorityQueue[T]) startMetrics(name string) {
+	provider := controllerRuntimeProvider()
+	if provider == nil || name == "" {
+		return
+	}
+
+	if gauge, ok := newPriorityGauge(provider, name); ok {
+		depth := &depthReporter{gauge: gauge}
+		q.repeatUntilShutDown(metricsInterval, func() { depth.update(q.LenByPriority()) })
+		provider = providerWithoutDepth{MetricsProvider: provider}
+	}
+
+	q.retries = provider.NewRetriesMetric(name)
+	update := ReportMetrics(provider, name, &q.Queue)
+	q.repeatUntilShutDown(metricsInterval, update)
+}
+
+func (q *PriorityQueue[T]) startLogging(name string) {
+	logger := log.Log.WithValues("controller", name).V(logVerbosity)
+	q.repeatUntilShutDown(logInterval, func() {
+		if logger.Enabled() {
+			logger.Info("workqueue_items", "items", q.Snapshot())
+		}
+	})
+}
+
+// repeatUntilShutDown arranges for f to be called once per interval. The calls
+// do not overlap.
+func (q *PriorityQueue[T]) repeatUntilShutDown(interval time.Duration, f func()) {
+	time.AfterFunc(interval, func() {
+		if !q.ShuttingDown() {
+			f()
+			q.repeatUntilShutDown(interval, f)
+		}
+	})
 }

@@ -13,8 +13,13 @@ import (
 	"example.com/typedqueue"
 )
 
-// WaitForWrite waits until store has an object that was just written, or a newer version of it. If a
-// reconcile function returns earlier, its next run may still see the old objects, and create a second pod:
+// recheckInterval is how long WaitForWrite waits for the store before it asks the
+// API server, and how long it waits for the answer.
+const recheckInterval = 10 * time.Second
+
+// WaitForWrite blocks until store contains written or a newer version of it.
+// Call it after a write, so that the next reconciliation does not act on a stale
+// cache and, for example, create a second pod:
 //
 //	client := clientset.CoreV1().Pods(namespace)
 //	pod, err := client.Create(ctx, newPod, metav1.CreateOptions{})
@@ -23,45 +28,66 @@ import (
 //	}
 //	return kube.WaitForWrite(ctx, pods.Store(), pod, client.Get)
 //
-// It waits as long as the Informer takes. Do not set a deadline, or the retry sees the old objects. A Handler
-// must not call it.
+// An object that is deleted right away may never reach the store. So every ten
+// seconds WaitForWrite calls get, and returns its error if that is NotFound.
+// Otherwise it logs a warning and keeps waiting.
 //
-// The Informer never sees an object that somebody else deletes too soon. So every ten seconds WaitForWrite
-// calls get, and returns its error if the object is not found. It also returns ctx's error if ctx is done.
+// WaitForWrite returns ctx.Err() if ctx is done first. Avoid deadlines, including
+// [typedqueue.Runner.Timeout], since the retry would see the stale cache. It must
+// not be called from an Informer's handler, and panics if store or get is nil.
 //
-// A deletion returns no object to wait for. After one, call Store.WaitFor until the object does not exist, or
-// has a DeletionTimestamp or another UID.
-func WaitForWrite[T metav1.Object](ctx context.Context, store *typedqueue.Store[types.NamespacedName, T], written T,
-	get func(ctx context.Context, name string, options metav1.GetOptions) (T, error)) error {
+// To wait for a deletion, call [typedqueue.Store.WaitFor] until the object is
+// gone, has a DeletionTimestamp or has a different UID.
+func WaitForWrite[T metav1.Object](
+	ctx context.Context,
+	store *typedqueue.Store[types.NamespacedName, T],
+	written T,
+	get func(ctx context.Context, name string, options metav1.GetOptions) (T, error),
+) error {
 	if store == nil || get == nil {
 		panic("typedqueue: WaitForWrite needs a store and a function")
 	}
+
+	key := Key(written)
+	version := written.GetResourceVersion()
+	caughtUp := func(obj T, exists bool) bool {
+		return exists && versionAtLeast(obj.GetResourceVersion(), version)
+	}
+
 	for {
-		limited, cancel := context.WithTimeout(ctx, 10*time.Second)
-		err := store.WaitFor(limited, Key(written), func(obj T, exists bool) bool {
-			return exists && isAsNew(obj.GetResourceVersion(), written.GetResourceVersion())
-		})
+		waitCtx, cancel := context.WithTimeout(ctx, recheckInterval)
+		err := store.WaitFor(waitCtx, key, caughtUp)
 		cancel()
-		if err == nil || ctx.Err() != nil {
+		if err == nil {
+			return nil
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		limited, cancel = context.WithTimeout(ctx, 10*time.Second)
-		newest, err := get(limited, written.GetName(), metav1.GetOptions{})
+
+		getCtx, cancel := context.WithTimeout(ctx, recheckInterval)
+		latest, err := get(getCtx, key.Name, metav1.GetOptions{})
 		cancel()
 		if apierrors.IsNotFound(err) {
 			return err
 		}
-		slog.Warn("typedqueue: an Informer does not see what was written. Is it running, and does it select this object?",
-			"object", Key(written), "err", err)
 		if err == nil {
-			written = newest // its version can be compared with that in the store even if it is not a number
+			// If versions are opaque, the store may have moved past ours without
+			// our being able to tell. It will match the latest one.
+			version = latest.GetResourceVersion()
 		}
+		slog.WarnContext(ctx,
+			"typedqueue: informer has not observed a write; check that it is running and selects the object",
+			"object", key, "err", err)
 	}
 }
 
-// isAsNew reports whether a is b or a later resource version of the same kind of objects. The versions of API
-// servers that are not Kubernetes' may not be numbers. Then no other version is later.
-func isAsNew(a, b string) bool {
-	order, err := resourceversion.CompareResourceVersion(a, b)
-	return a == b || err == nil && order > 0
+// versionAtLeast reports whether resource version v is equal to or newer than
+// want. Extension API servers may use opaque versions, which can only be equal.
+func versionAtLeast(v, want string) bool {
+	order, err := resourceversion.CompareResourceVersion(v, want)
+	if err != nil {
+		return v == want
+	}
+	return order >= 0
 }

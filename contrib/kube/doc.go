@@ -1,0 +1,13 @@
+// Package kube connects typedqueue to client-go and controller-runtime.
+//
+// For controller-runtime, [NewQueue] replaces the queue of one controller, and
+// [Manager] replaces the queues of all of them.
+//
+// For client-go, no adapter is needed: typedqueue's work queues and rate
+// limiters already implement the interfaces of package workqueue. [Source] and
+// [Key] let a [typedqueue.Informer] watch Kubernetes objects, and
+// [WaitForWrite] waits for it to observe a write.
+//
+// [ReportMetrics] sends a typedqueue queue's metrics to a client-go metrics
+// provider, and [StatsProvider] does the reverse.
+package kube

@@ -1,0 +1,58 @@
+package kube_test
+
+import (
+	"context"
+	"testing"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/utils/ptr"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/config"
+	"sigs.k8s.io/controller-runtime/pkg/controller"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
+	"sigs.k8s.io/controller-runtime/pkg/source"
+
+	"example.com/typedqueue/contrib/kube"
+)
+
+// newManager returns a manager that is not connected to an API server.
+func newManager(t *testing.T) ctrl.Manager {
+	t.Helper()
+	mgr, err := ctrl.NewManager(new(rest.Config), ctrl.Options{
+		Controller: config.Controller{SkipNameValidation: ptr.To(true)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return mgr
+}
+
+func TestManagerReplacesControllersQueue(t *testing.T) {
+	mgr := newManager(t)
+	mgr = kube.Manager(mgr)
+	c, err := controller.New("test", mgr, controller.Options{Reconciler: reconcile.Func(nil)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// A controller passes its queue to its sources when it starts.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	checkQueue := func(_ context.Context, q requestQueue) error {
+		defer cancel()
+		if _, ok := q.(*kube.PriorityQueue[reconcile.Request]); !ok {
+			t.Errorf("the controller's queue is a %T, want a *kube.PriorityQueue", q)
+		}
+		return nil
+	}
+	if err := c.Watch(source.Func(checkQueue)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Start(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestManagerPanicsOnNil(t *testing.T) {
+	checkPanic(t, "typedqueue: nil manager", func() { kube.Manager(nil) })
+}

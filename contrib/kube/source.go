@@ -1,0 +1,89 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/cache"
+
+	"example.com/typedqueue"
+)
+
+// Key returns obj's namespace and name. It is the key function for an Informer
+// or Store of Kubernetes objects.
+func Key[T metav1.Object](obj T) types.NamespacedName {
+	return types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}
+}
+
+// Source returns a source of the objects that lw lists and watches. It must not
+// be shared between Informers.
+//
+//	pods := typedqueue.NewInformer(kube.Key[*corev1.Pod], kube.Source[*corev1.Pod](lw))
+//
+// The source runs a [cache.Reflector], which resumes interrupted watches. When
+// it cannot, for example because the resource version has expired, the source
+// fails and the Informer relists after a backoff. An object that is not a T
+// fails a list, and is ignored in a watch.
+//
+// Source panics if lw is nil.
+func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
+	if lw == nil {
+		panic("typedqueue: nil ListerWatcher")
+	}
+
+	// All calls share one Reflector, which remembers the latest resource
+	// version. Otherwise a relist from a lagging server could go back in time.
+	typeName := reflect.TypeFor[T]().String()
+	store := new(reflectorStore[T])
+	reflector := cache.NewReflectorWithOptions(lw, nil, store, cache.ReflectorOptions{
+		Name:            "typedqueue",
+		TypeDescription: typeName,
+	})
+
+	return func(ctx context.Context, sink typedqueue.Sink[T]) error {
+		store.sink = sink
+		err := reflector.ListAndWatchWithContext(ctx)
+		if err == nil && ctx.Err() == nil {
+			// The Reflector logs why a watch failed, but returns nil.
+			return fmt.Errorf("typedqueue: the watch of %s has ended", typeName)
+		}
+		return err
+	}
+}
+
+// A reflectorStore adapts a Sink to [cache.ReflectorStore].
+type reflectorStore[T any] struct {
+	sink typedqueue.Sink[T]
+}
+
+func (s *reflectorStore[T]) Add(obj any) error    { return forward(obj, s.sink.Add) }
+func (s *reflectorStore[T]) Update(obj any) error { return forward(obj, s.sink.Update) }
+func (s *reflectorStore[T]) Delete(obj any) error { return forward(obj, s.sink.Delete) }
+
+func (s *reflectorStore[T]) Replace(list []any, _ string) error {
+	objs := make([]T, len(list))
+	for i, obj := range list {
+		if err := forward(obj, func(typed T) { objs[i] = typed }); err != nil {
+			return err
+		}
+	}
+	s.sink.Replace(objs)
+	return nil
+}
+
+// Resync does nothing, because the Informer schedules its own resyncs.
+func (s *reflectorStore[T]) Resync() error { return nil }
+
+// forward calls f with obj, or returns an error if obj is not a T.
+func forward[T any](obj any, f func(T)) error {
+	typed, ok := obj.(T)
+	if !ok {
+		return fmt.Errorf("typedqueue: got a %T, want a %v", obj, reflect.TypeFor[T]())
+	}
+	f(typed)
+	return nil
+}

@@ -1,0 +1,214 @@
+package kube_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/kube"
+)
+
+// A podEvent is a call to a handler.
+type podEvent struct {
+	Type    typedqueue.DeltaType
+	Name    string
+	OldNode string
+	Node    string
+	Initial bool
+}
+
+// A podRecorder records what an informer reports.
+type podRecorder struct {
+	mu      sync.Mutex
+	events  []podEvent
+	lastErr error
+}
+
+// recordPods subscribes to pods. It ignores updates that change nothing.
+func recordPods(pods *podInformer) *podRecorder {
+	r := new(podRecorder)
+	pods.AddHandler(podHandler{
+		OnAdd: func(_ types.NamespacedName, pod *corev1.Pod, initial bool) {
+			r.record(pod, podEvent{Type: typedqueue.Added, Initial: initial})
+		},
+		OnUpdate: func(_ types.NamespacedName, old, pod *corev1.Pod) {
+			if old.ResourceVersion != pod.ResourceVersion {
+				r.record(pod, podEvent{Type: typedqueue.Updated, OldNode: old.Spec.NodeName})
+			}
+		},
+		OnDelete: func(_ types.NamespacedName, pod *corev1.Pod) {
+			r.record(pod, podEvent{Type: typedqueue.Deleted})
+		},
+	})
+	pods.OnError = func(err error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.lastErr = err
+	}
+	return r
+}
+
+func (r *podRecorder) record(pod *corev1.Pod, e podEvent) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	e.Name = pod.Name
+	e.Node = pod.Spec.NodeName
+	r.events = append(r.events, e)
+}
+
+// take lets the informer catch up. It returns the events since the last call,
+// sorted by name, and the source's latest error.
+func (r *podRecorder) take() ([]podEvent, error) {
+	advance(time.Minute)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	events := r.events
+	r.events = nil
+	slices.SortStableFunc(events, func(a, b podEvent) int { return strings.Compare(a.Name, b.Name) })
+	return events, r.lastErr
+}
+
+func TestKeyIsNamespaceAndName(t *testing.T) {
+	checkEqual(t, "Key", kube.Key(newPod("a", "")), types.NamespacedName{Namespace: "ns", Name: "a"})
+}
+
+func TestSourceReportsEveryChange(t *testing.T) {
+	updatedA := podEvent{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"}
+	deletedB := podEvent{Type: typedqueue.Deleted, Name: "b", Node: "node1"}
+	addedC := podEvent{Type: typedqueue.Added, Name: "c", Node: "node1"}
+
+	tests := []struct {
+		name    string
+		change  func(fakeServer)
+		want    []podEvent
+		wantErr string
+	}{
+		{
+			name: "healthy watch",
+			change: func(server fakeServer) {
+				server.Modify(newPod("a", "node2"))
+				server.Delete(newPod("b", ""))
+				server.Add(newPod("c", "node1"))
+			},
+			want: []podEvent{updatedA, deletedB, addedC},
+		},
+		{
+			name: "object of another type",
+			change: func(server fakeServer) {
+				server.Add(new(corev1.Node))
+				server.Delete(new(corev1.Node))
+			},
+		},
+		{
+			name: "expired resource version",
+			change: func(server fakeServer) {
+				server.ModifyDropWatch(newPod("a", "node2"))
+				server.DeleteDropWatch(newPod("b", ""))
+				server.AddDropWatch(newPod("c", "node1"))
+				server.ResetWatch()
+			},
+			want:    []podEvent{updatedA, deletedB, addedC},
+			wantErr: "too old resource version",
+		},
+		{
+			name: "failed watch",
+			change: func(server fakeServer) {
+				server.AddDropWatch(newPod("c", "node1"))
+				server.Broadcaster.Action(watch.Error, new(metav1.Status))
+			},
+			want:    []podEvent{addedC},
+			wantErr: "the watch of *v1.Pod has ended",
+		},
+		{
+			name: "failed lists",
+			change: func(server fakeServer) {
+				server.ListError = errors.New("no leader")
+				server.AddDropWatch(newPod("c", "node0"))
+				server.ResetWatch()
+				advance(10 * time.Second)
+
+				server.ListError = nil
+				server.ModifyDropWatch(newPod("c", "node1"))
+			},
+			want:    []podEvent{addedC},
+			wantErr: "no leader",
+		},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := newFakeServer(t, newPod("a", "node1"), newPod("b", "node1"))
+				pods := newPodInformer(server)
+				recorder := recordPods(pods)
+				go pods.Run(t.Context())
+				recorder.take() // the initial list
+
+				test.change(server)
+
+				got, err := recorder.take()
+				checkEqual(t, "events", got, test.want)
+				if (err != nil) != (test.wantErr != "") || !strings.Contains(fmt.Sprint(err), test.wantErr) {
+					t.Errorf("source error = %v, want %q", err, test.wantErr)
+				}
+			})
+		})
+	}
+}
+
+func TestSourceListsAtTheStartOfEachRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeServer(t, newPod("a", "node1"))
+		pods := newPodInformer(server)
+		recorder := recordPods(pods)
+		runBriefly := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := pods.Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("Run() = %v, want %v", err, context.DeadlineExceeded)
+			}
+		}
+
+		runBriefly()
+		server.Delete(newPod("a", ""))
+		runBriefly()
+
+		got, err := recorder.take()
+		if err != nil {
+			t.Errorf("source error = %v, want nil", err)
+		}
+		checkEqual(t, "events", got, []podEvent{
+			{Type: typedqueue.Added, Name: "a", Node: "node1", Initial: true},
+			{Type: typedqueue.Deleted, Name: "a", Node: "node1"},
+		})
+	})
+}
+
+func TestSourceRejectsListWithWrongType(t *testing.T) {
+	server := newFakeServer(t, newPod("a", ""))
+	server.Add(new(corev1.Node))
+	store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+
+	listAndWatch := kube.Source[*corev1.Pod](server)
+	if err := listAndWatch(t.Context(), store); err == nil {
+		t.Error("source returned nil, want an error")
+	}
+	checkEqual(t, "number of stored objects", store.Len(), 0)
+}
+
+func TestSourcePanicsOnNil(t *testing.T) {
+	checkPanic(t, "typedqueue: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
+}

@@ -1,0 +1,132 @@
+package kube
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/util/workqueue"
+
+	"example.com/typedqueue"
+)
+
+// A StatsProvider collects the metrics of client-go and controller-runtime
+// queues as [typedqueue.Stats], so that they can be monitored alongside
+// typedqueue's. Set it as the metrics provider in a queue's configuration, and
+// give the queue a name; unnamed queues report nothing.
+//
+// The zero value is ready to use. It is safe for concurrent use.
+type StatsProvider struct {
+	queues sync.Map // map[string]*ReportedQueue
+}
+
+var _ workqueue.MetricsProvider = (*StatsProvider)(nil)
+
+// Queue returns the metrics of the named queue, which need not exist yet. Queues
+// with the same name are counted together.
+func (p *StatsProvider) Queue(name string) *ReportedQueue {
+	q, _ := p.queues.LoadOrStore(name, new(ReportedQueue))
+	return q.(*ReportedQueue)
+}
+
+// NewDepthMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewDepthMetric(name string) workqueue.GaugeMetric {
+	return &p.Queue(name).ready
+}
+
+// NewAddsMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewAddsMetric(name string) workqueue.CounterMetric {
+	return &p.Queue(name).adds
+}
+
+// NewRetriesMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewRetriesMetric(name string) workqueue.CounterMetric {
+	return &p.Queue(name).retries
+}
+
+// NewLatencyMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewLatencyMetric(name string) workqueue.HistogramMetric {
+	return &p.Queue(name).started // observed once per Get
+}
+
+// NewWorkDurationMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewWorkDurationMetric(name string) workqueue.HistogramMetric {
+	return &p.Queue(name).completed // observed once per Done
+}
+
+// NewUnfinishedWorkSecondsMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewUnfinishedWorkSecondsMetric(name string) workqueue.SettableGaugeMetric {
+	return &p.Queue(name).unfinished
+}
+
+// NewLongestRunningProcessorSecondsMetric implements [workqueue.MetricsProvider].
+func (p *StatsProvider) NewLongestRunningProcessorSecondsMetric(name string) workqueue.SettableGaugeMetric {
+	return &p.Queue(name).longest
+}
+
+// A ReportedQueue holds the metrics that a queue has reported to a
+// [StatsProvider]. It can be passed to WatchFIFO in the debugpage and prometheus
+// modules.
+type ReportedQueue struct {
+	ready      countMetric
+	adds       countMetric
+	retries    countMetric
+	started    countMetric
+	completed  countMetric
+	unfinished durationMetric
+	longest    durationMetric
+}
+
+// Stats returns the queue's metrics, which follow client-go's definitions: Ready
+// includes items that were added during their attempt, and Retries counts every
+// delayed addition. The durations can be half a second out of date. Fields for
+// which client-go has no metric are zero.
+func (q *ReportedQueue) Stats() typedqueue.Stats {
+	// Load completed first, so that it cannot exceed started.
+	completed := q.completed.Load()
+	s := typedqueue.Stats{
+		Ready:      int(q.ready.Load()),
+		Processing: int(q.started.Load() - completed),
+		Adds:       uint64(q.adds.Load()),
+		Completed:  uint64(completed),
+		Retries:    uint64(q.retries.Load()),
+	}
+
+	// A queue that is shut down stops updating the durations, so they would
+	// otherwise outlast the final attempt.
+	if s.Processing > 0 {
+		s.UnfinishedWork = q.unfinished.get()
+		s.LongestProcessing = q.longest.get()
+	}
+	return s
+}
+
+// Keys returns nil, because metrics do not identify items.
+func (q *ReportedQueue) Keys() []string { return nil }
+
+// ShuttingDown returns false, because metrics do not reveal a shutdown.
+func (q *ReportedQueue) ShuttingDown() bool { return false }
+
+// A countMetric is a counter, a gauge, or a histogram that keeps only the number
+// of observations.
+type countMetric struct {
+	atomic.Int64
+}
+
+func (m *countMetric) Inc()            { m.Add(1) }
+func (m *countMetric) Dec()            { m.Add(-1) }
+func (m *countMetric) Observe(float64) { m.Add(1) }
+
+// A durationMetric is a gauge that is set in seconds.
+type durationMetric struct {
+	nanoseconds atomic.Int64
+}
+
+func (m *durationMetric) Set(seconds float64) {
+	m.nanoseconds.Store(int64(math.Round(seconds * float64(time.Second))))
+}
+
+func (m *durationMetric) get() time.Duration {
+	return time.Duration(m.nanoseconds.Load())
+}
