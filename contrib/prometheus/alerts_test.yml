@@ -1,81 +1,255 @@
-# Run with: promtool test rules alerts_test.yml
+# Unit tests for alerts.yml. Run them with: promtool test rules alerts_test.yml
+#
+# Each series has one sample per minute. "3x60" repeats 3 for an hour, and
+# "0+5x60" counts up by 5. A check without exp_alerts expects no alert to fire.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-- name: one key is processed for ever, short ones are not reported
+- name: a paused queue is pending at once and fires whatever its depth
   interval: 1m
   input_series:
-  - series: workqueue_longest_running_processor_seconds{name="orders", instance="a"}
-    values: 0+60x20
-  - series: workqueue_longest_running_processor_seconds{name="mails", instance="a"}
-    values: 500 0 500 0 500 0 500 0 500 0 500 0 500
+  - series: workqueue_paused{name="full", instance="a"}
+    values: 1x180 0
+  - series: workqueue_depth{name="full", instance="a"}
+    values: 5000x181
+  - series: workqueue_paused{name="empty", instance="a"}
+    values: 1x180 0
+  - series: workqueue_depth{name="empty", instance="a"}
+    values: 0x181
+  - series: workqueue_paused{name="starting", instance="a"}
+    values: 1x2 0x180
   alert_rule_test:
-  - alertname: WorkQueueWorkerHangs
+  - alertname: WorkQueuePaused
+    eval_time: 4m
+  - alertname: WorkQueuePaused
+    eval_time: 5m
+    exp_alerts:
+    - exp_labels: {severity: critical, name: full, instance: a}
+      exp_annotations:
+        summary: Queue full on a is paused.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuepaused
+    - exp_labels: {severity: critical, name: empty, instance: a}
+      exp_annotations:
+        summary: Queue empty on a is paused.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuepaused
+  - alertname: WorkQueuePaused
+    eval_time: 181m
+  promql_expr_test:
+  - expr: count(ALERTS{alertname="WorkQueuePaused", alertstate="pending"})
+    eval_time: 0m
+    exp_samples:
+    - value: 3
+
+- name: a queue without workers is stalled, but a paused, slow or throttled one is not
+  interval: 1m
+  input_series:
+  - series: workqueue_depth{name="orders", instance="a"}
+    values: 50x20
+  - series: workqueue_paused{name="orders", instance="a"}
+    values: 0x20
+  - series: workqueue_processing{name="orders", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="orders", instance="a"}
+    values: 7x15 8
+  - series: workqueue_depth{name="paused", instance="a"}
+    values: 50x20
+  - series: workqueue_paused{name="paused", instance="a"}
+    values: 1x20
+  - series: workqueue_processing{name="paused", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="paused", instance="a"}
+    values: 7x20
+  - series: workqueue_depth{name="slow", instance="a"}
+    values: 50x20
+  - series: workqueue_paused{name="slow", instance="a"}
+    values: 0x20
+  - series: workqueue_processing{name="slow", instance="a"}
+    values: 1x20
+  - series: workqueue_completed_total{name="slow", instance="a"}
+    values: 7x20
+  - series: workqueue_depth{name="throttled", instance="a"}
+    values: 50x20
+  - series: workqueue_paused{name="throttled", instance="a"}
+    values: 0x20
+  - series: workqueue_processing{name="throttled", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="throttled", instance="a"}
+    values: 0+1x20
+  alert_rule_test:
+  - alertname: WorkQueueStalled
     eval_time: 10m
-  - alertname: WorkQueueWorkerHangs
+  - alertname: WorkQueueStalled
     eval_time: 11m
     exp_alerts:
     - exp_labels: {severity: critical, name: orders, instance: a}
       exp_annotations:
-        summary: A worker of the queue orders hangs
-        description: a has been working on one key for 11m 0s.
-        runbook_url: https://example.com/typedqueue/blob/main/prometheus/RUNBOOK.md#workqueueworkerhangs
+        summary: Queue orders on a has ready items but no active workers.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuestalled
+  - alertname: WorkQueueStalled
+    eval_time: 16m
 
-- name: a queue that grows, one that works off a burst, and one that is merely never empty
+- name: an attempt is stuck after ten minutes
+  interval: 1m
+  input_series:
+  - series: workqueue_longest_running_processor_seconds{name="orders", instance="a"}
+    values: 0+60x15 0
+  - series: workqueue_longest_running_processor_seconds{name="slow", instance="a"}
+    values: 0+60x8 0+60x8
+  alert_rule_test:
+  - alertname: WorkQueueWorkerStuck
+    eval_time: 10m
+  - alertname: WorkQueueWorkerStuck
+    eval_time: 11m
+    exp_alerts:
+    - exp_labels: {severity: critical, name: orders, instance: a}
+      exp_annotations:
+        summary: Queue orders on a has spent 11m 0s on one attempt.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueworkerstuck
+  - alertname: WorkQueueWorkerStuck
+    eval_time: 16m
+
+- name: a burst or a steady backlog is not growth
   interval: 1m
   input_series:
   - series: workqueue_depth{name="orders", instance="a"}
-    values: 0+10x90
+    values: 0+10x60 0
   - series: workqueue_depth{name="burst", instance="a"}
-    values: 0 0 0 0 0 9000-100x85
-  - series: workqueue_depth{name="busy", instance="a"}
-    values: 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6 5 7 6
+    values: 0x4 9000-100x85
+  - series: workqueue_depth{name="steady", instance="a"}
+    values: 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2 5+1x2
   alert_rule_test:
-  - alertname: WorkQueueGrows
+  - alertname: WorkQueueBacklogGrowing
     eval_time: 29m
-  - alertname: WorkQueueGrows
+  - alertname: WorkQueueBacklogGrowing
     eval_time: 50m
     exp_alerts:
     - exp_labels: {severity: critical, name: orders, instance: a}
       exp_annotations:
-        summary: The queue orders grows
-        description: On a, keys are added faster than they are processed.
-        runbook_url: https://example.com/typedqueue/blob/main/prometheus/RUNBOOK.md#workqueuegrows
+        summary: Queue orders on a has a growing backlog.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuebackloggrowing
+  - alertname: WorkQueueBacklogGrowing
+    eval_time: 61m
 
-- name: failures that go on, and some that do not
+- name: failing items fire, and the alert clears although transient failures continue
   interval: 1m
   input_series:
   - series: workqueue_failing{name="orders", instance="a"}
-    values: 0 3x60
-  - series: workqueue_failing{name="mails", instance="a"}
-    values: 1x20 0 1x20 0 1x20
+    values: 300x60 3x60
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 300x60 3x60
+  - series: workqueue_retries_total{name="orders", instance="a"}
+    values: 0+640x60 38640+240x60
+  - series: workqueue_completed_total{name="orders", instance="a"}
+    values: 0+6000x121
   alert_rule_test:
-  - alertname: WorkQueueKeysFail
+  - alertname: WorkQueueItemsFailing
     eval_time: 30m
-  - alertname: WorkQueueKeysFail
+  - alertname: WorkQueueItemsFailing
     eval_time: 31m
     exp_alerts:
     - exp_labels: {severity: warning, name: orders, instance: a}
       exp_annotations:
-        summary: Keys of the queue orders keep failing
-        description: On a, 3 keys have failed and are retried.
-        runbook_url: https://example.com/typedqueue/blob/main/prometheus/RUNBOOK.md#workqueuekeysfail
+        summary: Queue orders on a has items that keep failing (300).
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsfailing
+  - alertname: WorkQueueItemsFailing
+    eval_time: 71m
 
-- name: a key is given up, after others were long ago
+- name: retries that are only waiting for a worker do not fire
   interval: 1m
   input_series:
-  - series: workqueue_given_up_total{name="orders", instance="a"}
-    values: 7x80 8x100
+  - series: workqueue_failing{name="orders", instance="a"}
+    values: 300x60
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 3x60
+  - series: workqueue_retries_total{name="orders", instance="a"}
+    values: 0+240x60
+  - series: workqueue_completed_total{name="orders", instance="a"}
+    values: 0+6000x60
   alert_rule_test:
-  - alertname: WorkQueueKeysGivenUp
+  - alertname: WorkQueueItemsFailing
+    eval_time: 60m
+
+- name: mostly failing attempts fire even with a short backoff
+  interval: 1m
+  input_series:
+  - series: workqueue_failing{name="orders", instance="a"}
+    values: 1x60
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 1x60
+  - series: workqueue_retries_total{name="orders", instance="a"}
+    values: 0+600x60
+  - series: workqueue_completed_total{name="orders", instance="a"}
+    values: 0+700x60
+  alert_rule_test:
+  - alertname: WorkQueueItemsFailing
+    eval_time: 31m
+    exp_alerts:
+    - exp_labels: {severity: warning, name: orders, instance: a}
+      exp_annotations:
+        summary: Queue orders on a has items that keep failing (1).
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsfailing
+
+- name: endless postponement fires, but debouncing does not
+  interval: 1m
+  input_series:
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 1x90 0x30
+  - series: workqueue_postponed_total{name="orders", instance="a"}
+    values: 0+2x90 180x30
+  - series: workqueue_completed_total{name="orders", instance="a"}
+    values: 0+600x121
+  - series: workqueue_delayed{name="spinning", instance="a"}
+    values: 0x121
+  - series: workqueue_postponed_total{name="spinning", instance="a"}
+    values: 0+600x90 54000x30
+  - series: workqueue_completed_total{name="spinning", instance="a"}
+    values: 0+600x121
+  - series: workqueue_delayed{name="debounced", instance="a"}
+    values: 20x121
+  - series: workqueue_postponed_total{name="debounced", instance="a"}
+    values: 0 1x120
+  - series: workqueue_completed_total{name="debounced", instance="a"}
+    values: 0+600x121
+  alert_rule_test:
+  - alertname: WorkQueueItemsPostponed
+    eval_time: 60m
+  - alertname: WorkQueueItemsPostponed
+    eval_time: 61m
+    exp_alerts:
+    - exp_labels: {severity: warning, name: orders, instance: a}
+      exp_annotations:
+        summary: Queue orders on a keeps postponing items.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemspostponed
+    - exp_labels: {severity: warning, name: spinning, instance: a}
+      exp_annotations:
+        summary: Queue spinning on a keeps postponing items.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemspostponed
+  - alertname: WorkQueueItemsPostponed
+    eval_time: 100m
+
+- name: a discard fires for an hour, even if it precedes the first scrape
+  interval: 1m
+  input_series:
+  - series: workqueue_discarded_total{name="orders", instance="a"}
+    values: 7x80 8x100
+  - series: workqueue_discarded_total{name="healthy", instance="a"}
+    values: 0x180
+  alert_rule_test:
+  - alertname: WorkQueueItemsDiscarded
+    eval_time: 0m
+    exp_alerts:
+    - exp_labels: {severity: warning, name: orders, instance: a}
+      exp_annotations:
+        summary: Queue orders on a has discarded items in the last hour.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsdiscarded
+  - alertname: WorkQueueItemsDiscarded
     eval_time: 80m
-  - alertname: WorkQueueKeysGivenUp
+  - alertname: WorkQueueItemsDiscarded
     eval_time: 130m
     exp_alerts:
     - exp_labels: {severity: warning, name: orders, instance: a}
       exp_annotations:
-        summary: Keys of the queue orders were given up
-        description: a has given up some keys in the last hour, and does not retry them.
-        runbook_url: https://example.com/typedqueue/blob/main/prometheus/RUNBOOK.md#workqueuekeysgivenup
-  - alertname: WorkQueueKeysGivenUp
+        summary: Queue orders on a has discarded items in the last hour.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsdiscarded
+  - alertname: WorkQueueItemsDiscarded
     eval_time: 150m

@@ -1,111 +1,85 @@
 package prometheus_test
 
 import (
-	"bytes"
-	"io"
 	"maps"
-	"net/http"
-	"net/http/httptest"
-	"runtime"
-	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
 
 	"example.com/typedqueue"
 	queueprom "example.com/typedqueue/contrib/prometheus"
 )
 
-// newQueue returns a queue whose metrics are in r until the test ends.
-func newQueue(t testing.TB, r prometheus.Registerer, name string) *typedqueue.RateLimitingQueue[string] {
+// newWatchedQueue returns a queue that is exported until the test ends.
+func newWatchedQueue(
+	t *testing.T, registry prometheus.Registerer, name string,
+) *typedqueue.RateLimitingQueue[int] {
 	t.Helper()
-	var q typedqueue.RateLimitingQueue[string]
-	if err := queueprom.Watch(r, name, &q.Queue); err != nil {
-		t.Fatal(err)
+	q := new(typedqueue.RateLimitingQueue[int])
+	if err := queueprom.Watch(registry, name, &q.Queue); err != nil {
+		t.Errorf("Watch(%q) = %v, want nil", name, err)
 	}
-	t.Cleanup(func() { runtime.KeepAlive(&q) })
-	return &q
+	t.Cleanup(q.ShutDown) // also keeps q alive
+	return q
 }
 
-func itself(i int) int { return i }
+func identity(n int) int { return n }
 
-// gather returns the metrics of r by name.
-func gather(t testing.TB, r prometheus.Gatherer) map[string]*dto.MetricFamily {
+// gather returns the metrics of the named queue, keyed by metric name.
+func gather(t *testing.T, registry prometheus.Gatherer, name string) map[string]*dto.Metric {
 	t.Helper()
-	all, err := r.Gather()
+	families, err := registry.Gather()
 	if err != nil {
-		t.Fatal(err)
+		t.Errorf("Gather: %v", err)
 	}
-	byName := make(map[string]*dto.MetricFamily)
-	for _, f := range all {
-		byName[f.GetName()] = f
+
+	byName := make(map[string]*dto.Metric)
+	for _, family := range families {
+		for _, m := range family.Metric {
+			if labelValue(m, "name") == name {
+				byName[family.GetName()] = m
+			}
+		}
 	}
 	return byName
 }
 
-// value returns the gauge or counter of a queue, or 0 if there is none.
-func value(families map[string]*dto.MetricFamily, metric, queue string) float64 {
-	m := find(families, metric, queue)
-	return m.GetGauge().GetValue() + m.GetCounter().GetValue()
-}
-
-func find(families map[string]*dto.MetricFamily, metric, queue string) *dto.Metric {
-	for _, m := range families[metric].GetMetric() {
-		if label(m, "name") == queue {
-			return m
-		}
-	}
-	return nil
-}
-
-func label(m *dto.Metric, name string) string {
-	for _, l := range m.GetLabel() {
-		if l.GetName() == name {
-			return l.GetValue()
+func labelValue(m *dto.Metric, name string) string {
+	for _, label := range m.Label {
+		if label.GetName() == name {
+			return label.GetValue()
 		}
 	}
 	return ""
 }
 
-// queues returns the names of the queues in families, sorted.
-func queues(families map[string]*dto.MetricFamily) []string {
-	names := make(map[string]bool)
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			names[label(m, "name")] = true
+// nonzeroValues returns the nonzero values of the named queue's metrics. A
+// histogram is represented by its _count and _sum.
+func nonzeroValues(t *testing.T, registry prometheus.Gatherer, name string) map[string]float64 {
+	t.Helper()
+	values := make(map[string]float64)
+	for metric, m := range gather(t, registry, name) {
+		switch {
+		case m.Gauge != nil:
+			values[metric] = m.Gauge.GetValue()
+		case m.Counter != nil:
+			values[metric] = m.Counter.GetValue()
+		case m.Histogram != nil:
+			values[metric+"_count"] = float64(m.Histogram.GetSampleCount())
+			values[metric+"_sum"] = m.Histogram.GetSampleSum()
 		}
 	}
-	return slices.Sorted(maps.Keys(names))
+	maps.DeleteFunc(values, func(_ string, v float64) bool { return v == 0 })
+	return values
 }
 
-// scrape gets and parses the metrics of server. It may be called from any goroutine.
-func scrape(t *testing.T, server *httptest.Server) map[string]*dto.MetricFamily {
+// checkValues checks that the named queue's metrics have the wanted values and
+// that all its other metrics are zero.
+func checkValues(t *testing.T, registry prometheus.Gatherer, name string, want map[string]float64) {
 	t.Helper()
-	response, err := server.Client().Get(server.URL)
-	if err != nil {
-		t.Error(err)
-		return nil
+	if diff := cmp.Diff(want, nonzeroValues(t, registry, name)); diff != "" {
+		t.Errorf("metrics of queue %q (-want +got):\n%s", name, diff)
 	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode != http.StatusOK {
-		t.Errorf("%v, %v:\n%s", response.Status, err, body)
-	}
-	parser := expfmt.NewTextParser(model.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(bytes.NewReader(body))
-	if err != nil {
-		t.Error(err)
-	}
-	return families
-}
-
-// serve serves the metrics of g until the test ends.
-func serve(t *testing.T, g prometheus.Gatherer) *httptest.Server {
-	server := httptest.NewServer(promhttp.HandlerFor(g, promhttp.HandlerOpts{}))
-	t.Cleanup(server.Close)
-	return server
 }

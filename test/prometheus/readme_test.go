@@ -1,0 +1,44 @@
+package prometheus_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/test/internal/tools"
+)
+
+func TestReadmeProgramBuildsInNewModule(t *testing.T) {
+	sh := tools.Require(t, "sh")
+	repo, err := filepath.Abs(repoDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parent := t.TempDir()
+	if err := os.Symlink(repo, filepath.Join(parent, "typedqueue")); err != nil {
+		t.Fatal(err)
+	}
+	module := filepath.Join(parent, "orders")
+	if err := os.Mkdir(module, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, module, "main.go", codeBlocks(t, "README.md", "go")[0])
+
+	// The program listens on a fixed port and never exits, so only build it.
+	setup, ok := strings.CutSuffix(codeBlocks(t, "README.md", "sh")[0], "go run .\n")
+	if !ok {
+		t.Fatalf("the commands do not end by running the program:\n%s", setup)
+	}
+	run(t, module, sh, "-ec", setup+"go build .")
+}
+
+func TestReadmeListsEveryMetric(t *testing.T) {
+	listed := findAll(t, "(?m)^\\| `(workqueue_\\w+)`", readContribFile(t, "README.md"))
+	if diff := cmp.Diff(exportedMetrics(t), typedqueue.SetOf(listed...)); diff != "" {
+		t.Errorf("metrics in the README (-want +got):\n%s", diff)
+	}
+}

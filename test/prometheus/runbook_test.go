@@ -1,0 +1,179 @@
+package prometheus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/http/pprof"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/debugpage"
+	"example.com/typedqueue/test/internal/tools"
+)
+
+func TestRunbookCommandsWork(t *testing.T) {
+	sh := tools.Require(t, "sh")
+	tools.Require(t, "curl")
+
+	const queueName = "orders & returns" // needs quoting and URL encoding
+	address := startInstance(t, queueName)
+
+	// Operators reach an instance by a host name that the debug page does not
+	// allow. Have curl connect to the test server under such a name.
+	dir := t.TempDir()
+	writeFile(t, dir, ".curlrc", fmt.Sprintf("noproxy = *\nconnect-to = %q\n", "::"+address))
+	t.Setenv("CURL_HOME", dir)
+	t.Setenv("INSTANCE", "shop.example:8080")
+	t.Setenv("QUEUE", queueName)
+	t.Setenv("LOG", writeFile(t, dir, "log", recordIncidentLog(t)))
+
+	// Part of the output of each command, in the order of the runbook.
+	want := []string{
+		`workqueue_depth{name="orders & returns"} 1`,
+		`"order-1"`,
+		"err=unavailable",
+		"item=stuck",
+		"[running]",
+		"item=failing err=unavailable attempt=1",
+		"item=postponed err=unavailable attempt=1",
+		"item=discarded err=unavailable",
+	}
+	commands := codeBlocks(t, "RUNBOOK.md", "sh")
+	if len(commands) != len(want) {
+		t.Fatalf("the runbook has %d commands, want %d", len(commands), len(want))
+	}
+	for i, command := range commands {
+		if got := run(t, dir, sh, "-ec", command); !strings.Contains(got, want[i]) {
+			t.Errorf("%sprinted:\n%s\nwant it to contain %s", command, got, want[i])
+		}
+	}
+}
+
+func TestRunbookQuotesRealLogMessages(t *testing.T) {
+	logged := recordIncidentLog(t)
+	for _, msg := range findAll(t, `(typedqueue: [a-z ]+)`, readContribFile(t, "RUNBOOK.md")) {
+		if !strings.Contains(logged, strconv.Quote(msg)) {
+			t.Errorf("the runbook quotes %q, which was not logged", msg)
+		}
+	}
+}
+
+func TestRunbookDescribesWhichAttemptsAreLogged(t *testing.T) {
+	logged := recordIncidentLog(t)
+	firstLogged := map[string][]string{
+		"failing":   {"1", "2", "4", "8"},
+		"postponed": {"1", "2", "4", "8"},
+		"panicking": {"1", "2", "3", "4"},
+	}
+	for item, want := range firstLogged {
+		got := findAll(t, "item="+item+` .* attempt=(\d+)`, logged)
+		if diff := cmp.Diff(want, got[:min(len(got), len(want))]); diff != "" {
+			t.Errorf("logged attempts of the %s item (-want +got):\n%s", item, diff)
+		}
+	}
+}
+
+func TestRunbookNamesRealPanels(t *testing.T) {
+	titles := make(typedqueue.Set[string])
+	for _, p := range readDashboard(t).Panels {
+		titles.Insert(p.Title)
+	}
+
+	const italics = `\s\*([^*]+)\*\s`
+	for _, title := range findAll(t, italics, readContribFile(t, "RUNBOOK.md")) {
+		if !titles.Contains(title) {
+			t.Errorf("the runbook names panel %q, which is not on the dashboard", title)
+		}
+	}
+}
+
+// startInstance serves the endpoints that the runbook uses, for a queue with
+// one item, and returns their address.
+func startInstance(t *testing.T, queueName string) string {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	q := newWatchedQueue(t, registry, queueName)
+	var page debugpage.Page
+	if err := debugpage.Watch(&page, queueName, &q.Queue); err != nil {
+		t.Fatal(err)
+	}
+	q.Add("order-1")
+
+	mux := http.NewServeMux()
+	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("/debug/queues", &page)
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	instance := httptest.NewServer(mux)
+	t.Cleanup(instance.Close)
+	return instance.Listener.Addr().String()
+}
+
+// recordIncidentLog returns the log of a controller that suffers every problem
+// for which the runbook quotes a message.
+func recordIncidentLog(t *testing.T) string {
+	var output strings.Builder
+	logger := slog.New(slog.NewTextHandler(&output, nil))
+
+	synctest.Test(t, func(t *testing.T) {
+		// The source hangs and fails, works for a while, and then fails for good.
+		start := time.Now()
+		source := typedqueue.ListSource(func(context.Context) ([]string, error) {
+			switch elapsed := time.Since(start); {
+			case elapsed < time.Minute:
+				time.Sleep(2 * time.Minute)
+				return nil, errUnavailable
+			case elapsed < 10*time.Minute:
+				return []string{"stuck", "failing", "panicking", "postponed", "discarded"}, nil
+			default:
+				return nil, typedqueue.Terminal(errUnavailable)
+			}
+		})
+
+		var q queue
+		informer := typedqueue.NewInformer(func(item string) string { return item }, source)
+		informer.Interval = time.Minute
+		informer.Logger = logger
+		informer.Feed(&q)
+
+		r := typedqueue.Runner[string]{
+			Queue:     &q,
+			Informers: []typedqueue.Runnable{informer},
+			Process:   misbehave,
+			Workers:   2,
+			Logger:    logger,
+		}
+		if err := r.Run(t.Context()); !errors.Is(err, errUnavailable) {
+			t.Errorf("Run() = %v, want %v", err, errUnavailable)
+		}
+	})
+	return output.String()
+}
+
+// misbehave exhibits the problem that item is named for.
+func misbehave(ctx context.Context, item string) error {
+	switch item {
+	case "stuck":
+		<-ctx.Done()
+		return ctx.Err()
+	case "panicking":
+		panic("bug")
+	case "postponed":
+		return typedqueue.RetryAfter(10*time.Second, errUnavailable)
+	case "discarded":
+		return typedqueue.Terminal(errUnavailable)
+	default:
+		return errUnavailable
+	}
+}
