@@ -1,4 +1,7 @@
-// Tracing shows which requests have caused each run of a key, with OpenTelemetry.
+// Tracing uses OpenTelemetry to link each attempt on an item to the requests
+// that caused it.
+//
+// Usage:
 //
 //	go -C examples run ./tracing
 package main
@@ -7,50 +10,69 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"log/slog"
 
-	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 )
 
 func main() {
-	tracer := sdk.NewTracerProvider(sdk.WithSyncer(printer{})).Tracer("shop") // usually with an exporter
+	exporter := &printExporter{names: make(map[trace.SpanID]string)}
+	tracer := sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter)).Tracer("shop")
 	q := newTracedQueue(tracer)
-	request := func(name, key string) {
+
+	handleRequest := func(name, order string) {
 		ctx, span := tracer.Start(context.Background(), name)
 		defer span.End()
-		q.Add(ctx, key)
+		q.Add(ctx, order)
 	}
-	request("ann pays", "order 1")
-	request("bob changes the address", "order 1")
-	request("eve pays", "order 2")
+	handleRequest("Ann pays", "order-1")
+	handleRequest("Bob changes the address", "order-1")
+	handleRequest("Eve pays", "order-2")
 
-	connected := false
-	q.RunUntilIdle(context.Background(), 1, q.traced(func(ctx context.Context, key string) error {
-		if !connected {
-			connected = true
-			request("ann cancels", key) // while the key is being processed
-			return errors.New("no connection")
+	// The first attempt fails, and another request arrives while it is running.
+	first := true
+	r := q.NewRunner(func(_ context.Context, order string) error {
+		if first {
+			first = false
+			handleRequest("Ann cancels", order)
+			return errors.New("connection refused")
 		}
 		return nil
-	}))
+	})
+	r.Logger = slog.New(slog.DiscardHandler) // print only the spans
+	if err := r.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
 }
 
-// printer prints spans. It stands for a tracing system.
-type printer map[trace.SpanID]string
+// A printExporter stands in for a tracing backend by printing spans as they end.
+type printExporter struct {
+	names map[trace.SpanID]string // of the spans printed so far
+}
 
-func (names printer) ExportSpans(_ context.Context, spans []sdk.ReadOnlySpan) error {
+// ExportSpans implements [sdktrace.SpanExporter].
+func (e *printExporter) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
 	for _, span := range spans {
-		names[span.SpanContext().SpanID()] = span.Name()
+		e.names[span.SpanContext().SpanID()] = span.Name()
+
 		fmt.Print(span.Name())
-		for _, attribute := range span.Attributes() {
-			fmt.Print(" ", attribute.Value.AsString())
+		for _, attr := range span.Attributes() {
+			fmt.Print(" ", attr.Value.AsString())
+		}
+		if status := span.Status(); status.Code == codes.Error {
+			fmt.Printf(" (error: %s)", status.Description)
 		}
 		fmt.Println()
+
 		for _, link := range span.Links() {
-			fmt.Println("  because", names[link.SpanContext.SpanID()])
+			fmt.Println("  caused by:", e.names[link.SpanContext.SpanID()])
 		}
 	}
 	return nil
 }
 
-func (printer) Shutdown(context.Context) error { return nil }
+// Shutdown implements [sdktrace.SpanExporter].
+func (e *printExporter) Shutdown(context.Context) error { return nil }

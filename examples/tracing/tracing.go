@@ -2,95 +2,158 @@ package main
 
 import (
 	"context"
-	"log/slog"
+	"fmt"
 	"slices"
 	"sync"
 
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 
 	"example.com/typedqueue"
 )
 
-// A tracedQueue knows why each key must run: the span of a run links to the spans that have added the key.
-type tracedQueue struct {
-	typedqueue.RateLimitingQueue[string]
-	tracer trace.Tracer
-
-	mu     sync.Mutex
-	causes map[string][]cause // by key, the oldest first
-}
-
-type cause struct {
-	link trace.Link
-	seen bool // by a run
-}
-
-// maxCauses is how many causes of a key are remembered. Older ones are forgotten.
+// maxCauses limits the causes kept for one item. The oldest are dropped first.
 const maxCauses = 10
 
+// A tracedQueue is a work queue that records a span for each attempt.
+//
+// The queue collapses duplicates, so one attempt may serve several requests and
+// has no single parent. Instead, its span links to the spans of all of them.
+type tracedQueue struct {
+	tracer trace.Tracer
+	queue  typedqueue.RateLimitingQueue[string]
+
+	mu     sync.Mutex         // guards causes and keeps it in step with queue
+	causes map[string][]cause // by item, oldest first
+}
+
+// A cause is a request that added an item and has not yet been served.
+type cause struct {
+	link      trace.Link
+	attempted bool // an attempt has started since the request
+}
+
 func newTracedQueue(tracer trace.Tracer) *tracedQueue {
-	q := &tracedQueue{tracer: tracer, causes: make(map[string][]cause)}
-	q.OnFailure = func(f typedqueue.Failure[string]) {
-		slog.Warn("run failed", "key", f.Item, "err", f.Err, "gaveUp", f.GaveUp)
-		if f.GaveUp {
-			q.forgetSeen(f.Item)
-		}
+	return &tracedQueue{tracer: tracer, causes: make(map[string][]cause)}
+}
+
+// Add adds item on behalf of the span in ctx. Later attempts link to that span
+// until one of them returns nil or the item is discarded.
+//
+// If a worker has just dequeued item but not yet started its span, that attempt
+// gets the link, and the one that Add triggers may have none.
+func (q *tracedQueue) Add(ctx context.Context, item string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	causes := append(q.causes[item], cause{link: trace.LinkFromContext(ctx)})
+	if len(causes) > maxCauses {
+		causes = causes[1:]
 	}
-	return q
+	q.causes[item] = causes
+	q.queue.Add(item)
 }
 
-// Add adds key because of the span in ctx. The first run that begins after this call links to that span,
-// and so do its retries. If that run was just about to begin, the queue runs key once more, without links.
-func (q *tracedQueue) Add(ctx context.Context, key string) {
+// Cancel is like [typedqueue.Queue.Cancel] but also forgets the item's causes.
+func (q *tracedQueue) Cancel(item string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	causes := append(q.causes[key], cause{link: trace.LinkFromContext(ctx)})
-	q.causes[key] = causes[max(0, len(causes)-maxCauses):]
-	q.RateLimitingQueue.Add(key)
+
+	delete(q.causes, item)
+	return q.queue.Cancel(item)
 }
 
-// Cancel takes key out of the queue, and forgets its causes.
-func (q *tracedQueue) Cancel(key string) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	delete(q.causes, key)
-	return q.RateLimitingQueue.Cancel(key)
-}
+// A processFunc makes one attempt on an item.
+type processFunc func(ctx context.Context, item string) error
 
-// traced returns a function for Run that calls reconcile in a new span. After an error, RequeueAfter included,
-// the next run has the same causes, and those that have come since.
-func (q *tracedQueue) traced(reconcile func(context.Context, string) error) func(context.Context, string) error {
-	return func(ctx context.Context, key string) error {
-		ctx, span := q.tracer.Start(ctx, "reconcile", trace.WithLinks(q.see(key)...), trace.WithAttributes(attribute.String("key", key)))
-		defer span.End()
-		err := reconcile(ctx, key)
-		if err == nil {
-			q.forgetSeen(key)
-		}
-		return err
+// NewRunner returns a Runner that calls process in a new span for each attempt.
+// The caller may set any of its fields except Queue, Process and OnFailure.
+func (q *tracedQueue) NewRunner(process processFunc) *typedqueue.Runner[string] {
+	return &typedqueue.Runner[string]{
+		Queue: &q.queue,
+		Process: func(ctx context.Context, item string) error {
+			return q.attempt(ctx, item, process)
+		},
+		OnFailure: func(f typedqueue.Failure[string]) {
+			if f.Discarded {
+				q.forgetAttempted(f.Item)
+			}
+		},
 	}
 }
 
-// see returns the causes of a run that begins.
-func (q *tracedQueue) see(key string) (links []trace.Link) {
+// attempt calls process in a span that records its result.
+func (q *tracedQueue) attempt(ctx context.Context, item string, process processFunc) error {
+	ctx, span := q.tracer.Start(ctx, "process",
+		trace.WithLinks(q.markAttempted(item)...),
+		trace.WithAttributes(attribute.String("item", item)),
+	)
+	defer span.End()
+	defer func() {
+		if v := recover(); v != nil {
+			span.SetStatus(codes.Error, fmt.Sprint("panic: ", v))
+			panic(v) // the Runner logs it and retries the item
+		}
+	}()
+
+	err := process(ctx, item)
+	switch {
+	case err == nil:
+		q.forgetAttempted(item)
+	case !isOnlyRequeue(err):
+		span.RecordError(err)
+		span.SetStatus(codes.Error, err.Error())
+	}
+	return err
+}
+
+// isOnlyRequeue reports whether err is nothing but a RequeueAfter, which means
+// success. errors.As would also match one that is joined with a real error.
+func isOnlyRequeue(err error) bool {
+	switch err := err.(type) {
+	case *typedqueue.RequeueAfterError:
+		return true
+	case *typedqueue.TerminalError, *typedqueue.RetryAfterError:
+		return false // the outermost marker wins
+	case interface{ Unwrap() error }:
+		return isOnlyRequeue(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		joined := err.Unwrap()
+		for _, err := range joined {
+			if !isOnlyRequeue(err) {
+				return false
+			}
+		}
+		return len(joined) > 0
+	}
+	return false
+}
+
+// markAttempted marks the causes of item as attempted and returns their links.
+func (q *tracedQueue) markAttempted(item string) []trace.Link {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	causes := q.causes[key]
+
+	var links []trace.Link
+	causes := q.causes[item]
 	for i := range causes {
-		causes[i].seen = true
+		causes[i].attempted = true
 		links = append(links, causes[i].link)
 	}
 	return links
 }
 
-// forgetSeen is called when a run has succeeded or is given up. Causes that have come since it began are for
-// the next run.
-func (q *tracedQueue) forgetSeen(key string) {
+// forgetAttempted drops the causes that the latest attempt on item has dealt
+// with. Those that arrived during that attempt belong to the next one.
+func (q *tracedQueue) forgetAttempted(item string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	left := slices.DeleteFunc(q.causes[key], func(c cause) bool { return c.seen })
-	if q.causes[key] = left; len(left) == 0 {
-		delete(q.causes, key)
+
+	remaining := slices.DeleteFunc(q.causes[item], func(c cause) bool { return c.attempted })
+	if len(remaining) == 0 {
+		delete(q.causes, item)
+		return
 	}
+	q.causes[item] = remaining
 }

@@ -4,192 +4,281 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
-	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"github.com/google/go-cmp/cmp"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
 
 	"example.com/typedqueue"
 )
 
-// A testQueue knows the names of the spans that have added keys.
+var errUnavailable = errors.New("unavailable")
+
+// A testQueue is a tracedQueue that records its spans.
 type testQueue struct {
 	*tracedQueue
-	names *sync.Map // by trace.SpanID
+	attempts      *tracetest.SpanRecorder
+	requestTracer trace.Tracer
+	requestNames  sync.Map // from trace.SpanID to string
 }
 
-func newTestQueue() testQueue {
-	return testQueue{newTracedQueue(sdk.NewTracerProvider().Tracer("")), new(sync.Map)}
+func newTestQueue() *testQueue {
+	attempts := tracetest.NewSpanRecorder()
+	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(attempts))
+	return &testQueue{
+		tracedQueue:   newTracedQueue(provider.Tracer("attempts")),
+		attempts:      attempts,
+		requestTracer: sdktrace.NewTracerProvider().Tracer("requests"),
+	}
 }
 
-// add adds key because of a span called name.
-func (q testQueue) add(key, name string) {
-	ctx, span := q.tracer.Start(context.Background(), name)
-	defer span.End()
-	q.names.Store(span.SpanContext().SpanID(), name)
-	q.Add(ctx, key)
+// request adds item once for each name, from a span with that name.
+func (q *testQueue) request(item string, names ...string) {
+	for _, name := range names {
+		ctx, span := q.requestTracer.Start(context.Background(), name)
+		q.requestNames.Store(span.SpanContext().SpanID(), name)
+		q.Add(ctx, item)
+		span.End()
+	}
 }
 
-// causesOf returns the names of the spans to which the run with ctx links.
-func (q testQueue) causesOf(ctx context.Context) (names []string) {
-	for _, link := range trace.SpanFromContext(ctx).(sdk.ReadOnlySpan).Links() {
-		name, _ := q.names.Load(link.SpanContext.SpanID())
+// linkedRequests returns the names of the requests that span links to.
+func (q *testQueue) linkedRequests(span sdktrace.ReadOnlySpan) []string {
+	var names []string
+	for _, link := range span.Links() {
+		name, _ := q.requestNames.Load(link.SpanContext.SpanID())
 		names = append(names, name.(string))
 	}
 	return names
 }
 
-func TestCauses(t *testing.T) {
-	const key = "k"
-	failed, hopeless := errors.New("failed"), typedqueue.Terminal(errors.New("hopeless"))
-	for _, test := range []struct {
+// run processes the queue until it is idle and returns the span of each attempt.
+// The first attempt calls first, and all others succeed.
+func (q *testQueue) run(ctx context.Context, first func() error) []sdktrace.ReadOnlySpan {
+	r := q.NewRunner(func(context.Context, string) error {
+		if len(q.attempts.Ended()) == 0 {
+			return first()
+		}
+		return nil
+	})
+	r.Logger = slog.New(slog.DiscardHandler)
+	_ = r.RunUntilIdle(ctx) // some tests discard their item
+	return q.attempts.Ended()
+}
+
+func TestAttemptsLinkToTheirCauses(t *testing.T) {
+	const item = "order"
+	requestB := func(q *testQueue) { q.request(item, "b") }
+	cancelThenRequestB := func(q *testQueue) {
+		q.request(item, "canceled")
+		q.Cancel(item)
+		q.request(item, "b")
+	}
+
+	// Each test begins with a request named "a".
+	tests := []struct {
 		name   string
-		before func(testQueue)
-		during func(testQueue) // the first run
-		errs   []error         // what the runs return
-		want   []string        // their causes
-	}{{
-		name:   "merged",
-		before: func(q testQueue) { q.add(key, "a"); q.add(key, "b") },
-		errs:   []error{nil},
-		want:   []string{"a b"},
-	}, {
-		name:   "added by something that has no span",
-		before: func(q testQueue) { q.RateLimitingQueue.Add(key) },
-		errs:   []error{nil},
-		want:   []string{""},
-	}, {
-		name:   "added during a run",
-		before: func(q testQueue) { q.add(key, "a") },
-		during: func(q testQueue) { q.add(key, "b") },
-		errs:   []error{nil, nil},
-		want:   []string{"a", "b"},
-	}, {
-		name:   "added during a run that fails",
-		before: func(q testQueue) { q.add(key, "a") },
-		during: func(q testQueue) { q.add(key, "b") },
-		errs:   []error{failed, failed, nil},
-		want:   []string{"a", "a b", "a b"},
-	}, {
-		name:   "requeued",
-		before: func(q testQueue) { q.add(key, "a") },
-		errs:   []error{typedqueue.RequeueAfter(0), nil},
-		want:   []string{"a", "a"},
-	}, {
-		name:   "added during a run that is given up",
-		before: func(q testQueue) { q.add(key, "a") },
-		during: func(q testQueue) { q.add(key, "b") },
-		errs:   []error{hopeless, nil},
-		want:   []string{"a", "b"},
-	}, {
-		name:   "cancelled",
-		before: func(q testQueue) { q.add(key, "a"); q.Cancel(key); q.add(key, "b") },
-		errs:   []error{nil},
-		want:   []string{"b"},
-	}, {
-		name:   "cancelled during a run, and added again",
-		before: func(q testQueue) { q.add(key, "a") },
-		during: func(q testQueue) { q.add(key, "b"); q.Cancel(key); q.add(key, "c") },
-		errs:   []error{nil, nil},
-		want:   []string{"a", "c"},
-	}, {
-		name: "more than are remembered",
-		before: func(q testQueue) {
-			for i := range 1000 {
-				q.add(key, strconv.Itoa(i))
-			}
+		before func(*testQueue) // called before the first attempt
+		during func(*testQueue) // called during the first attempt
+		err    error            // result of the first attempt
+		want   [][]string       // linked requests of each attempt
+	}{
+		{
+			name:   "duplicates",
+			before: requestB,
+			want:   [][]string{{"a", "b"}},
 		},
-		errs: []error{nil},
-		want: []string{"990 991 992 993 994 995 996 997 998 999"},
-	}} {
-		t.Run(test.name, func(t *testing.T) {
+		{
+			name:   "added without a span",
+			during: func(q *testQueue) { q.Add(context.Background(), item) },
+			want:   [][]string{{"a"}, nil},
+		},
+		{
+			name:   "added during a success",
+			during: requestB,
+			want:   [][]string{{"a"}, {"b"}},
+		},
+		{
+			name:   "added during a failure",
+			during: requestB,
+			err:    errUnavailable,
+			want:   [][]string{{"a"}, {"a", "b"}},
+		},
+		{
+			name:   "added during a terminal failure",
+			during: requestB,
+			err:    typedqueue.Terminal(errUnavailable),
+			want:   [][]string{{"a"}, {"b"}},
+		},
+		{
+			name: "requeued",
+			err:  typedqueue.RequeueAfter(0),
+			want: [][]string{{"a"}, {"a"}},
+		},
+		{
+			name:   "canceled while ready",
+			before: cancelThenRequestB,
+			want:   [][]string{{"b"}},
+		},
+		{
+			name:   "canceled while processing",
+			during: cancelThenRequestB,
+			want:   [][]string{{"a"}, {"b"}},
+		},
+		{
+			name:   "too many causes",
+			before: func(q *testQueue) { q.request(item, slices.Repeat([]string{"b"}, 2*maxCauses)...) },
+			want:   [][]string{slices.Repeat([]string{"b"}, maxCauses)},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				q := newTestQueue()
-				test.before(q)
-				var got []string
-				q.RunUntilIdle(t.Context(), 1, q.traced(func(ctx context.Context, _ string) error {
-					if len(got) == 0 && test.during != nil {
-						test.during(q)
-					}
-					got = append(got, strings.Join(q.causesOf(ctx), " "))
-					return test.errs[len(got)-1]
-				}))
-				if !slices.Equal(got, test.want) {
-					t.Errorf("the causes of the runs are %q, want %q", got, test.want)
+				q.request(item, "a")
+				if tt.before != nil {
+					tt.before(q)
 				}
-				if len(q.causes) != 0 {
-					t.Errorf("these causes are left: %v", q.causes)
+				spans := q.run(t.Context(), func() error {
+					if tt.during != nil {
+						tt.during(q)
+					}
+					return tt.err
+				})
+
+				var got [][]string
+				for _, span := range spans {
+					got = append(got, q.linkedRequests(span))
+				}
+				if diff := cmp.Diff(tt.want, got); diff != "" {
+					t.Errorf("linked requests (-want +got):\n%s", diff)
+				}
+				if len(q.causes) > 0 {
+					t.Errorf("remaining causes = %v, want none", q.causes)
 				}
 			})
 		})
 	}
 }
 
-// Each cause belongs to exactly one run that succeeds, and that run sees the change, whatever happens at the
-// same time.
-func TestCauses_Concurrently(t *testing.T) {
-	q := newTestQueue()
-	q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[string](0, 0)
-	q.OnFailure = func(typedqueue.Failure[string]) {}
-	type object struct {
-		version atomic.Int64
-		runs    [maxCauses + 1]int // by the version that has caused them
+func TestSpanStatusReflectsResult(t *testing.T) {
+	requeue := typedqueue.RequeueAfter(time.Hour)
+	tests := map[string]struct {
+		err  error
+		want codes.Code
+	}{
+		"success":           {err: nil, want: codes.Unset},
+		"requeue":           {err: requeue, want: codes.Unset},
+		"wrapped requeue":   {err: fmt.Errorf("polling: %w", requeue), want: codes.Unset},
+		"joined requeues":   {err: errors.Join(requeue, requeue), want: codes.Unset},
+		"error":             {err: errUnavailable, want: codes.Error},
+		"terminal":          {err: typedqueue.Terminal(errUnavailable), want: codes.Error},
+		"postponed":         {err: typedqueue.RetryAfter(time.Second, nil), want: codes.Error},
+		"requeue and error": {err: errors.Join(requeue, errUnavailable), want: codes.Error},
+		"terminal requeue":  {err: typedqueue.Terminal(requeue), want: codes.Error},
 	}
-	objects := make(map[string]*object)
-	for i := range 1000 {
-		objects[fmt.Sprint(i)] = new(object)
-	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q := newTestQueue()
+				q.request("order", "a")
+				spans := q.run(t.Context(), func() error { return tt.err })
 
-	var running, adding sync.WaitGroup
-	running.Go(func() {
-		q.Run(t.Context(), 4, q.traced(func(ctx context.Context, key string) error {
-			o := objects[key]
-			version := o.version.Load()
-			runtime.Gosched() // so that something is added meanwhile
+				if got := spans[0].Status().Code; got != tt.want {
+					t.Errorf("status = %v, want %v", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+func TestPanicMarksSpanAndIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newTestQueue()
+		q.request("order", "a")
+
+		var got []sdktrace.Status
+		for _, span := range q.run(t.Context(), func() error { panic("bug") }) {
+			got = append(got, span.Status())
+		}
+		want := []sdktrace.Status{{Code: codes.Error, Description: "panic: bug"}, {Code: codes.Unset}}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("statuses (-want +got):\n%s", diff)
+		}
+	})
+}
+
+// Each request creates a new version of an item and is named after it. Exactly
+// one successful attempt must link to it, and must have read that version or a
+// later one.
+func TestConcurrentRequestsAreEachServedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const numOrders = 200
+		type order struct {
+			version atomic.Int64
+			served  [maxCauses]int // successful attempts linked to each version
+		}
+		orders := make(map[string]*order)
+		for i := range numOrders {
+			orders[strconv.Itoa(i)] = new(order)
+		}
+
+		q := newTestQueue()
+		r := q.NewRunner(func(ctx context.Context, item string) error {
+			o := orders[item]
+			read := int(o.version.Load())
+			runtime.Gosched() // let requests arrive during the attempt
 			if rand.IntN(3) == 0 {
-				return errors.New("failed")
+				return errUnavailable
 			}
-			for _, name := range q.causesOf(ctx) {
-				cause, _ := strconv.Atoi(name)
-				if o.runs[cause]++; int64(cause) > version {
-					t.Errorf("version %d has caused a run that sees version %d", cause, version)
+
+			for _, name := range q.linkedRequests(trace.SpanFromContext(ctx).(sdktrace.ReadOnlySpan)) {
+				version, _ := strconv.Atoi(name)
+				o.served[version-1]++
+				if version > read {
+					t.Errorf("attempt links to version %d but read version %d", version, read)
 				}
 			}
 			return nil
-		}))
-	})
-	for range 2 {
-		adding.Go(func() {
-			for key, o := range objects {
-				for range maxCauses / 2 {
-					q.add(key, fmt.Sprint(o.version.Add(1)))
-				}
-			}
 		})
-	}
-	adding.Wait()
-	if err := q.WaitIdle(t.Context()); err != nil {
-		t.Error(err)
-	}
-	q.ShutDown()
-	running.Wait()
+		r.Workers = 4
+		r.Logger = slog.New(slog.DiscardHandler)
+		go r.Run(t.Context())
 
-	for key, o := range objects {
-		for version, runs := range o.runs[1:] {
-			if runs != 1 {
-				t.Errorf("version %d of %s has caused %d runs", version+1, key, runs)
+		var clients sync.WaitGroup
+		for range maxCauses {
+			clients.Go(func() {
+				for item, o := range orders {
+					q.request(item, fmt.Sprint(o.version.Add(1)))
+					runtime.Gosched()
+				}
+			})
+		}
+		clients.Wait()
+		if err := q.queue.WaitIdle(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		want := slices.Repeat([]int{1}, maxCauses)
+		for item, o := range orders {
+			if diff := cmp.Diff(want, o.served[:]); diff != "" {
+				t.Errorf("attempts per version of order %s (-want +got):\n%s", item, diff)
 			}
 		}
-	}
-	if len(q.causes) != 0 {
-		t.Errorf("the causes of %d keys are left", len(q.causes))
-	}
+		if len(q.causes) > 0 {
+			t.Errorf("%d items still have causes, want none", len(q.causes))
+		}
+	})
 }
