@@ -82,6 +82,9 @@ func (c burstCase) measure(t *testing.T, n int) (full, empty int64) {
 	}
 	full = liveHeapBytes() - baseline
 
+	// Let short delays expire first. If removal raced with the timer, the peak
+	// size of the queue's maps, and thus the result, would vary.
+	advanceTime(time.Millisecond)
 	for _, item := range slices.Backward(items) {
 		c.remove(q, item)
 	}
@@ -122,7 +125,7 @@ func TestMillionItemsFitMemoryBudget(t *testing.T) {
 			t.Logf("%.1f bytes per item, %d bytes once empty", perItem, empty)
 
 			if perItem > maxBytesPerItem {
-				t.Errorf("full queue uses %.1f bytes per item, want at most %d", perItem, maxBytesPerItem)
+				t.Errorf("got %.1f bytes per item, want at most %d", perItem, maxBytesPerItem)
 			}
 			if empty >= maxEmptyBytes {
 				t.Errorf("empty queue uses %d bytes, want less than %d", empty, maxEmptyBytes)
@@ -136,18 +139,19 @@ func TestQueueReleasesMemoryAfterBurst(t *testing.T) {
 	const numItems, maxEmptyBytes = 30_000, 200 << 10
 
 	type queue = *RateLimitingQueue[string]
-	addAfter := func(q queue, item string) { q.AddAfter(item, time.Hour) }
+	addSoon := func(q queue, item string) { q.AddAfter(item, time.Millisecond) }
+	addLater := func(q queue, item string) { q.AddAfter(item, time.Hour) }
 	cancel := func(q queue, item string) { q.Cancel(item) }
 	complete := func(q queue, _ string) { completeNext(q) }
 	groupPerItem := func(q queue) { q.GroupBy = func(item string) string { return item } }
 
 	tests := []burstCase{
 		{name: "ready", add: queue.Add, remove: complete},
-		{name: "scheduled", add: addAfter, remove: complete},
+		{name: "scheduled", add: addSoon, remove: complete},
 		{name: "canceled retries", add: queue.AddRateLimited, remove: cancel},
-		{name: "completed groups", configure: groupPerItem, add: addAfter, remove: complete},
+		{name: "completed groups", configure: groupPerItem, add: addSoon, remove: complete},
 		{name: "canceled groups", configure: groupPerItem, add: queue.Add, remove: cancel},
-		{name: "unscheduled groups", configure: groupPerItem, add: addAfter, remove: cancel},
+		{name: "unscheduled groups", configure: groupPerItem, add: addLater, remove: cancel},
 		{
 			name: "processing",
 			add: func(q queue, item string) {

@@ -236,6 +236,18 @@ func TestNoAddMethodShortensBackoff(t *testing.T) {
 	}
 }
 
+func TestAddDoesNotReorderRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBackoffQueue()
+		addAndFail(t, q, "a")
+		addAndFail(t, q, "b")
+		q.Add("a")
+
+		advanceTime(time.Minute)
+		checkDeliveryOrder(t, q, "a", "b")
+	})
+}
+
 func TestRetryOnAddEndsBackoffOnlyForAdds(t *testing.T) {
 	const backoff = time.Minute
 	wantAt := map[string]time.Duration{

@@ -2,6 +2,7 @@ package typedqueue
 
 import (
 	"context"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -131,6 +132,24 @@ func TestShutDownWakesAllGetters(t *testing.T) {
 	}
 }
 
+func TestLastDeliveryAfterShutDownWakesOtherGetters(t *testing.T) {
+	// The bubble reports a deadlock if a getter keeps waiting.
+	synctest.Test(t, func(t *testing.T) {
+		q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 1}
+		addAndGet(t, &q, "a/1")
+		q.Add("a/2")
+		q.ShutDown()
+		for range 3 {
+			go q.Get()
+		}
+		synctest.Wait()
+
+		q.Done("a/1")
+		synctest.Wait()
+		checkProcessingItems(t, &q, "a/2")
+	})
+}
+
 func TestShutDownCanBeRepeated(t *testing.T) {
 	for firstName, first := range shutDownMethods {
 		for secondName, second := range shutDownMethods {
@@ -243,8 +262,12 @@ func TestDrainAndWaitIdleWaitForUnfinishedWork(t *testing.T) {
 		},
 	}
 	waits := map[string]func(*testing.T, queue){
-		"Drain":    func(t *testing.T, q queue) { checkEqual(t, "Drain", q.Drain(t.Context()), nil) },
-		"WaitIdle": func(t *testing.T, q queue) { checkEqual(t, "error", q.WaitIdle(t.Context()), nil) },
+		"Drain": func(t *testing.T, q queue) {
+			checkEqual(t, "Drain", q.Drain(t.Context()), nil)
+		},
+		"WaitIdle": func(t *testing.T, q queue) {
+			checkEqual(t, "error", q.WaitIdle(t.Context()), nil)
+		},
 	}
 
 	for method, wait := range waits {
