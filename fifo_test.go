@@ -400,6 +400,17 @@ func TestFIFOHasSyncedDoesNotWaitForDeletedKeys(t *testing.T) {
 			},
 			want: []string{"b"},
 		},
+		{
+			name: "key in flight that is added again",
+			afterReplace: func(q *revisionFIFO) {
+				popWith(q, func() error {
+					q.Delete(a1)
+					q.Add(a2)
+					return errTest
+				})
+			},
+			want: []string{"b"},
+		},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {

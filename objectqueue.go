@@ -190,7 +190,7 @@ func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, 
 	if !e.canceled {
 		delay = q.applyLocked(e, r, policy)
 	}
-	if initial && (r.outcome == outcomeSuccess || r.outcome == outcomeTerminal) {
+	if initial && (e.canceled || r.outcome == outcomeSuccess || r.outcome == outcomeTerminal) {
 		q.initial.done(e.key)
 	}
 
