@@ -63,6 +63,17 @@ func TestInvalidKeyPanicsAndChangesNothing(t *testing.T) {
 	checkEqual(t, "DeltaFIFO.Keys()", deltaFIFO.Keys(), want)
 }
 
+func TestInvalidKeyInKnownObjectsPanicsAndChangesNothing(t *testing.T) {
+	q := NewDeltaFIFO(selfKey[float64])
+	q.KnownObjects = fakeKnownObjects[float64, float64]{
+		keys: []float64{1, math.NaN()},
+		get:  func(key float64) (float64, bool) { return key, true },
+	}
+	checkPanics(t, "NaN", q.Resync)
+	checkPanics(t, "NaN", func() { q.Replace([]float64{2}) })
+	checkEqual(t, "Len()", q.Len(), 0)
+}
+
 func TestConstructorsPanicOnNilArgument(t *testing.T) {
 	checkPanics(t, "nil key function", func() { NewStore[int, int](nil) })
 	checkPanics(t, "nil key function", func() { NewFIFO[int, int](nil) })
