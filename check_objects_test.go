@@ -137,6 +137,20 @@ func TestZeroValuePanicsWithNameOfConstructor(t *testing.T) {
 		checkPanics(t, constructor, func() { sink.Replace([]revision{a1}) })
 	}
 
+	var fifo revisionFIFO
+	checkPanics(t, "NewFIFO", func() { fifo.Replace(nil) })
+	checkPanics(t, "NewFIFO", func() { fifo.Pop(canceledContext(), acceptPayload) })
+
+	deltaFIFO := revisionDeltaFIFO{KnownObjects: newRevisionStore(a1)}
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.Replace(nil) })
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.DeleteKey("a") })
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.Pop(canceledContext(), acceptPayload) })
+
+	var index Index[int, string, revision]
+	checkPanics(t, "NewIndex", func() { index.Get(1) })
+	checkPanics(t, "NewIndex", func() { index.Keys(1) })
+	checkPanics(t, "NewIndex", func() { index.Values() })
+
 	var inf revisionInformer
 	checkPanics(t, "NewInformer", func() { inf.Run(t.Context()) })
 }

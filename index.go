@@ -43,6 +43,7 @@ func NewIndex[I comparable, K comparable, V any](store *Store[K, V], indexFunc f
 // order, or nil if there are none.
 func (x *Index[I, K, V]) Get(value I) []V {
 	checkKey(value)
+	x.checkInitialized()
 	x.store.mu.RLock()
 	defer x.store.mu.RUnlock()
 
@@ -60,6 +61,7 @@ func (x *Index[I, K, V]) Get(value I) []V {
 // Keys is like Get but returns the keys of the objects.
 func (x *Index[I, K, V]) Keys(value I) []K {
 	checkKey(value)
+	x.checkInitialized()
 	x.store.mu.RLock()
 	defer x.store.mu.RUnlock()
 
@@ -73,9 +75,17 @@ func (x *Index[I, K, V]) Keys(value I) []K {
 // Values returns the index values that at least one object has, in unspecified
 // order.
 func (x *Index[I, K, V]) Values() []I {
+	x.checkInitialized()
 	x.store.mu.RLock()
 	defer x.store.mu.RUnlock()
 	return slices.AppendSeq(make([]I, 0, x.table.buckets.len()), x.table.buckets.keys())
+}
+
+// checkInitialized panics if x is a zero value.
+func (x *Index[I, K, V]) checkInitialized() {
+	if x.store == nil {
+		panic("typedqueue: uninitialized index; use NewIndex")
+	}
 }
 
 func (x *Index[I, K, V]) prepareSetLocked(key K, obj V) (commit func()) {

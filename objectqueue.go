@@ -66,9 +66,17 @@ func (q *objectQueue[K, P]) init() {
 	q.initial = initialList[K]{keys: make(Set[K]), synced: make(chan struct{})}
 }
 
+// checkInitialized panics if q is a zero value.
+func (q *objectQueue[K, P]) checkInitialized() {
+	if q.timer == nil {
+		panic("typedqueue: uninitialized queue; use NewFIFO or NewDeltaFIFO")
+	}
+}
+
 // admitLocked must precede every write. It reports whether the queue is open,
 // and otherwise counts n objects as rejected.
 func (q *objectQueue[K, P]) admitLocked(n int) bool {
+	q.checkInitialized()
 	if q.shutDown {
 		q.stats.Rejected += uint64(n)
 	}
@@ -124,6 +132,7 @@ func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
 
 // pop implements Pop.
 func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], process func(K, P, bool) error) error {
+	q.checkInitialized()
 	checkContext(ctx)
 	e, initial, err := q.startAttempt(ctx)
 	if err != nil {
