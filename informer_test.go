@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -457,6 +456,5 @@ func TestInformerIsSafeForConcurrentUse(t *testing.T) {
 			cancel()
 		}()
 		inf.Run(ctx)
-		runtime.Gosched()
 	}
 }

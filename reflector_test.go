@@ -166,7 +166,7 @@ func TestSourceBackoffResetsAfterSuccessfulPoll(t *testing.T) {
 	})
 }
 
-func TestSourceMustListOnlyOnce(t *testing.T) {
+func TestSourceMayOmitListAfterTheFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		trace := traceSource(t, sourceCall{}, sourceCall{lists: true}, sourceCall{})
 
