@@ -85,14 +85,13 @@ func TestHandlerFieldsMayBeNil(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inf := newWatchInformer()
 		inf.AddHandler(revisionHandler{})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := stopAfter(t, time.Second)
 
 		sink := inf.start(ctx)
 		sink.Replace([]revision{a1})
 		sink.Update(a2)
 		sink.Delete(a2)
-		checkErrorIs(t, "Run()", <-inf.result, context.DeadlineExceeded)
+		checkErrorIs(t, "Run()", <-inf.result, errStopped)
 	})
 }
 
@@ -332,8 +331,7 @@ func TestFeedKeepsQueuePausedIfRunEndsBeforeSync(t *testing.T) {
 		inf.Feed(&q)
 		q.Add("manual")
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := stopAfter(t, time.Second)
 		inf.start(ctx)
 		<-inf.result
 		checkFed(t, &q)

@@ -196,17 +196,8 @@ func TestIndexFuncFailureChangesNothing(t *testing.T) {
 	}
 }
 
-// firstIntegers returns the integers from 0 to n-1.
-func firstIntegers(n int) []int {
-	ints := make([]int, n)
-	for i := range ints {
-		ints[i] = i
-	}
-	return ints
-}
-
 func TestIndexUpdateWithUnchangedValuesDoesNotAllocate(t *testing.T) {
-	values := firstIntegers(16_000)
+	values := numberedItems(16_000)
 	s := newRevisionStore(a1)
 	NewIndex(s, func(revision) []int { return values })
 	checkEqual(t, "allocations", testing.AllocsPerRun(10, func() { s.Update(a2) }), 0)
@@ -218,7 +209,7 @@ func TestIndexShrinksWhenNearlyEmpty(t *testing.T) {
 		"one value per object":      func(obj int) []int { return []int{obj} },
 		"many values for one object": func(obj int) []int {
 			if obj == 1 {
-				return firstIntegers(50_000)
+				return numberedItems(50_000)
 			}
 			return []int{0}
 		},

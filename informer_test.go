@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,9 +48,8 @@ func (w *watchInformer) start(ctx context.Context) Sink[revision] {
 // runInformerFor runs inf for d, and reports an error if it stops early.
 func runInformerFor(t *testing.T, inf *revisionInformer, d time.Duration) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	defer cancel()
-	checkErrorIs(t, "Run()", inf.Run(ctx), context.DeadlineExceeded)
+	ctx := stopAfter(t, d)
+	checkErrorIs(t, "Run()", inf.Run(ctx), errStopped)
 }
 
 // checkRecoveredPanic reports an error unless err is a *PanicError whose value
@@ -232,8 +232,7 @@ func TestInformerWaitSyncedAndRefreshBlockWhileNotRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inf := NewInformer(revisionKey, listOf(a1))
 		checkBlocks := func(what string, wait func(context.Context) error) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-			defer cancel()
+			ctx := stopAfter(t, time.Hour)
 			checkErrorIs(t, what, wait(ctx), context.DeadlineExceeded)
 		}
 
@@ -249,9 +248,9 @@ func TestInformerRefreshObservesEarlierWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const listTime = time.Second
 		remote := newRevisionStore(a1)
-		lists := 0
+		var lists atomic.Int32
 		inf := NewInformer(revisionKey, ListSource(func(ctx context.Context) ([]revision, error) {
-			lists++
+			lists.Add(1)
 			objs := remote.List()
 			sleep(ctx, listTime)
 			return objs, nil
@@ -276,7 +275,7 @@ func TestInformerRefreshObservesEarlierWrites(t *testing.T) {
 			go refresh(a3)
 		}
 		advanceTime(time.Minute)
-		checkEqual(t, "lists", lists, 3)
+		checkEqual(t, "lists", lists.Load(), 3)
 		events.check(t, onInitialAdd(a1), onUpdate(a1, a2), onUpdate(a2, a3))
 
 		// Without Refresh, Equal would have hidden this revert.
@@ -411,8 +410,7 @@ func TestInformerRunReturnsPanicOfCallback(t *testing.T) {
 	}
 	for name, setup := range setups {
 		runInBubble(t, name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
+			ctx := stopAfter(t, time.Minute)
 
 			inf := NewInformer(revisionKey, listOf(a1))
 			setup(inf)

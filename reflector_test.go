@@ -218,8 +218,7 @@ func TestSourceTerminalErrorEndsRun(t *testing.T) {
 		var reported error
 		inf.Logger = logs.logger()
 		inf.OnError = func(err error) { reported = err }
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := stopAfter(t, time.Minute)
 
 		checkErrorIs(t, "Run()", inf.Run(ctx), errTest)
 		checkErrorIs(t, "reported error", reported, errTest)

@@ -170,8 +170,7 @@ func TestStoreWaitForReturnsOnceConditionHolds(t *testing.T) {
 		time.AfterFunc(1*time.Second, func() { s.Update(a3) })
 		time.AfterFunc(2*time.Second, func() { s.Delete(b1) })
 		time.AfterFunc(3*time.Second, func() { s.Replace([]revision{c1}) })
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := stopAfter(t, time.Hour)
 
 		var wg sync.WaitGroup
 		for _, w := range waiters {
@@ -186,8 +185,7 @@ func TestStoreWaitForReturnsOnceConditionHolds(t *testing.T) {
 
 func TestStoreWaitForSeesWriteDuringCondition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := stopAfter(t, time.Hour)
 
 		s := newRevisionStore(a1)
 		err := s.WaitFor(ctx, "a", func(r revision, _ bool) bool {
