@@ -1,70 +1,101 @@
 package debugpage
 
 import (
+	"fmt"
 	"math"
-	"strconv"
 	"strings"
 )
 
-// chart is a series as an SVG whose columns are one unit wide.
+const (
+	// columnPeriod is the time that one column of a chart covers. It is longer
+	// than sampleInterval so that a late sample does not leave a gap.
+	columnPeriod = 2 * sampleInterval
+
+	// The size of a chart in SVG units. Each column is one unit wide.
+	chartWidth  = int(retention / columnPeriod)
+	chartHeight = 28
+)
+
+// A series maps the columns of a chart to their values. Columns without data are
+// absent, and the last column is the present.
+type series map[int]float64
+
+// peak returns the greatest value, or zero if there is none.
+func (s series) peak() float64 {
+	var peak float64
+	for _, v := range s {
+		peak = max(peak, v)
+	}
+	return peak
+}
+
+// column returns the column that s belongs to, and reports whether that is on
+// the chart. Columns start at fixed times, so a chart keeps its shape as it
+// scrolls.
+func (o *observation) column(s sample) (int, bool) {
+	age := o.current.at.Truncate(columnPeriod).Sub(s.at.Truncate(columnPeriod))
+	age = max(age, 0) // a concurrent request may have added a newer sample
+	x := chartWidth - 1 - int(age/columnPeriod)
+	return x, x >= 0
+}
+
+// gaugeSeries returns the peak of a gauge in each column.
+func (o *observation) gaugeSeries(gauge func(sample) float64) series {
+	values := make(series)
+	for _, s := range o.samples {
+		if x, ok := o.column(s); ok {
+			values[x] = max(values[x], gauge(s))
+		}
+	}
+	return values
+}
+
+// rateSeries returns the rate of a counter between adjacent columns.
+func (o *observation) rateSeries(counter func(sample) uint64) series {
+	latest := make(map[int]sample)
+	for _, s := range o.samples {
+		if x, ok := o.column(s); ok {
+			latest[x] = s
+		}
+	}
+
+	rates := make(series)
+	for x, to := range latest {
+		if from, ok := latest[x-1]; ok {
+			rates[x] = rate(counter(from), counter(to), to.at.Sub(from.at))
+		}
+	}
+	return rates
+}
+
+// A chart is a bar chart in SVG.
 type chart struct {
 	Width, Height int
-	Area, Line    string  // paths
-	Gaps          []gap   // the columns without samples
-	Max, Top      float64 // the highest value, and the one at the upper edge
-	Blank         int     // how many columns are in gaps
+	Path          string
 }
 
-type gap struct{ From, Width int }
-
-const chartHeight = 24
-
-// draw draws a series from 0 to its highest value.
-func draw(cols series) chart { return drawTo(cols, cols.highest()) }
-
-// drawTo draws a series from 0 to top. No line crosses a gap.
-func drawTo(cols series, top float64) chart {
-	c := chart{Width: len(cols), Height: chartHeight, Max: cols.highest(), Top: top}
-	var area, line strings.Builder
-	for from := 0; from < len(cols); {
-		to := from
-		for to < len(cols) && math.IsNaN(cols[to]) == math.IsNaN(cols[from]) {
-			to++
-		}
-		if math.IsNaN(cols[from]) {
-			c.Gaps = append(c.Gaps, gap{from, to - from})
-			c.Blank += to - from
-		} else {
-			steps := c.steps(cols[from:to], to)
-			line.WriteString("M" + strconv.Itoa(from) + " " + steps)
-			area.WriteString("M" + strconv.Itoa(from) + " " + strconv.Itoa(chartHeight) + "V" + steps + "V" + strconv.Itoa(chartHeight) + "Z")
-		}
-		from = to
-	}
-	c.Area, c.Line = area.String(), line.String()
-	return c
-}
-
-// steps returns the part of a path that begins at the height of the first of cols, and ends at x = to.
-func (c *chart) steps(cols series, to int) string {
-	var b strings.Builder
-	height := c.height(cols[0])
-	b.WriteString(height)
-	for i, v := range cols {
-		if h := c.height(v); h != height {
-			b.WriteString("H" + strconv.Itoa(to-len(cols)+i) + "V" + h)
-			height = h
+// draw draws s on a vertical scale from zero to top. A value of zero appears as
+// a thin line, which distinguishes it from missing data.
+func (s series) draw(top float64) chart {
+	var heights [chartWidth]int
+	for x, v := range s {
+		heights[x] = 1
+		if v > 0 {
+			heights[x] += int(math.Ceil(v / top * (chartHeight - 1)))
 		}
 	}
-	b.WriteString("H" + strconv.Itoa(to))
-	return b.String()
-}
 
-// height returns the y of a value. One unit is free above and below, for the width of the line.
-func (c *chart) height(v float64) string {
-	y := float64(chartHeight - 1)
-	if c.Top > 0 {
-		y -= v / c.Top * (chartHeight - 2)
+	// Trace the outline of the bars from left to right.
+	var path strings.Builder
+	fmt.Fprintf(&path, "M0 %d", chartHeight)
+	previous := 0
+	for x, height := range heights {
+		if height != previous {
+			fmt.Fprintf(&path, "H%dV%d", x, chartHeight-height)
+		}
+		previous = height
 	}
-	return strconv.FormatFloat(math.Round(y*10)/10, 'f', -1, 64)
+	fmt.Fprintf(&path, "H%dV%dZ", chartWidth, chartHeight)
+
+	return chart{Width: chartWidth, Height: chartHeight, Path: path.String()}
 }

@@ -1,79 +1,85 @@
-// Package page shows the queues of a running process on a web page: which keys are stuck, which fail and why,
-// and which are being processed, ready or waiting, with charts of the last five minutes. It needs only
-// typedqueue and the standard library.
+// Package debugpage serves a live view of a process's queues over HTTP. It shows
+// which queues are paused, which items are stuck, failing or postponed, and
+// charts of the last five minutes.
 //
-//	var p page.Page
-//	err := page.Watch(&p, "orders", &q.Queue) // before the first use of q
-//	go p.Record(ctx)                          // collects data for the charts
-//	http.Handle("/debug/queues", &p)
+//	var page debugpage.Page
+//	if err := debugpage.Watch(&page, "orders", &q.Queue); err != nil {
+//		return err
+//	}
+//	go page.Record(ctx)
+//	http.Handle("/debug/queues", &page)
 //
-// Keys and errors are shown as fmt prints them, so their String and Error methods are called, with no
-// lock held. Such a method should be quick, and must be safe to call at any time. Of a pointer without such a
-// method only the address is shown. Keys are cut after 256 bytes, and unprintable characters are
-// escaped.
+// All links are relative, so the handler can be mounted at any path.
 //
-// # Parameters
+// Items and errors are formatted with package fmt, with no lock held. Their
+// String and Error methods should be fast, and must be safe for concurrent use.
+// A pointer that has no such method is shown as an address. Text is truncated to
+// 256 bytes, and unprintable characters are escaped.
 //
-// All links are relative, so the page works under any path.
+// # Query parameters
 //
-//	queue=NAME     show only this queue, with its keys
-//	name=PART      show only queues whose names contain this
-//	key=PART       show only keys that contain this, of all queues
-//	limit=N        the length of lists, from 1 to 1000; the default is 10 for the lists of stuck and
-//	               failing keys, and 100 for others
-//	refresh=off    do not refresh the page
-//	format=json    return JSON
-//
-// The answer is 400 for bad parameters, 403 for a host that is not in Page.Hosts, and 404 if there is no
-// queue called NAME.
+//	queue=NAME    show one queue in detail instead of the overview
+//	name=TEXT     show only the queues whose names contain TEXT
+//	key=TEXT      show only the items that contain TEXT
+//	limit=N       list up to N rows, from 1 to 1000; the default is 10 for
+//	              stuck, failing and postponed items, and 100 for other lists
+//	refresh=off   do not refresh automatically
+//	format=json   respond with JSON
 //
 // # JSON
 //
-// Times are in seconds. Values that are not known are null or missing.
+// Fields that are unknown or do not apply are null or omitted. The top-level
+// object has these fields, or only "error" if the queue does not exist:
 //
-//	title, at             the title of the page, and the time in RFC 3339
-//	stuckAfterSeconds     Page.Stuck
-//	stuck                 a list of keys, the oldest first; not with queue=
-//	failing               a list of the keys whose last run has failed, those with the most failures first
-//	queues                a list of queues
-//	error                 only this, with status 404
+//	title, at           Page.Title, and the current time in RFC 3339 format
+//	stuckAfterSeconds   Page.Stuck
+//	paused              list of paused queues
+//	stuck               list of stuck items, oldest first
+//	failing             list of failing items, most failures first
+//	postponed           list of the other items that RetryAfter has delayed
+//	queues              list of queues, those with problems first
 //
-// A list has total, matching (how many match the filter), and items (the first of those). A queue
-// has:
+// A list has:
 //
-//	name, shutDown, paused
-//	stuck                 whether a key is stuck; null if that is not known, because the queue does not
-//	                      track time
-//	oldestSeconds         the longest time for which a key has been processed until now
-//	unfinishedSeconds     the sum of these times, for all keys that are being processed
-//	ready, processing, waiting, failing
-//	adds, merged, dones, succeeded, retries, givenUp, dropped, strayDones
-//	                      the counters of typedqueue.Stats, each with total and perSecond
-//	rateSeconds           the time over which perSecond is measured, up to a minute
-//	keys                  processing (a list of keys, the oldest first), ready (the next first) and waiting
-//	                      (the soonest first); only with queue= or key=
-//	history               samples of the last five minutes, with agoSeconds, oldestSeconds, ready,
-//	                      processing, waiting, failing, adds and dones; only with queue=
+//	total      the number of elements before filtering
+//	matching   the number of elements that match the filter
+//	items      the first of the matching elements, up to the limit
+//	unlisted   the number of elements that a FIFO counts but cannot identify
 //
-// A key has:
+// A queue has the gauges of [typedqueue.Stats] (ready, processing, scheduled,
+// delayed, failing, paused) and its counters (adds, deduplicated, rejected,
+// completed, succeeded, retries, postponed, discarded, unmatchedDones). Each
+// counter is an object with the fields total and perSecond. A queue also has:
 //
-//	key, keyBytes         the text, and its length if it was cut
-//	queue                 the name of the queue; only in stuck and failing
-//	forSeconds, stuck     how long it has been processed, and whether it is stuck
-//	position              its place in line, from 1, if it is ready
-//	inSeconds             when it is due, or 0 if it does not wait; only in waiting and failing
-//	failures, error       how many runs in a row have failed, and the first line of the last error; only in
-//	                      waiting and failing. The error of a RetryAfter is no failure.
-//	processing            whether it is being processed; only in failing
+//	name, shutDown      its name, and whether it has been shut down
+//	stuck               whether an item is stuck; null if unknown
+//	postponing          whether attempts are returning RetryAfter
+//	oldestSeconds       Stats.LongestProcessing
+//	unfinishedSeconds   Stats.UnfinishedWork
+//	rateSeconds         the period that perSecond covers, up to a minute
+//	keys                with queue= or key=, three lists of items: processing,
+//	                    ready and waiting (scheduled or delayed)
+//
+// An item has:
+//
+//	queue               the name of its queue
+//	key, keyBytes       its text and, if that was truncated, its full length
+//	state               "ready", "processing", "waiting" or "idle"
+//	position            its position in the list of ready items, from 1
+//	forSeconds, stuck   the age of its attempt, and whether that is too long
+//	inSeconds           the time until it becomes ready
+//	failures, error     its consecutive failures, and the first line of the
+//	                    latest error
 //
 // # Cost
 //
-// Each request calls Stats for every queue. If keys of a queue are shown, it also calls Snapshot, which locks
-// the queue while it copies all keys. An open page refreshes about once a second, so pause it if
-// there are millions of keys.
+// Each request calls Stats on every queue. To list a queue's items it also calls
+// Snapshot, which locks the queue for O(n) time. An open page refreshes about
+// once a second, so use refresh=off for queues with millions of items.
 //
 // # Security
 //
-// Anybody who can reach the page sees all names and keys. Serve it on localhost, or behind a proxy that
-// authenticates users. To open it as anything else than localhost, set Page.Hosts.
+// The page has no authentication and reveals queue names, items and errors.
+// Serve it on a loopback address or behind an authenticating proxy. See also
+// [Page.Hosts].
 package debugpage

@@ -1,25 +1,49 @@
 package debugpage_test
 
 import (
-	"context"
+	"encoding/json"
+	"fmt"
 	"log"
 	"net/http"
+	"net/http/httptest"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/debugpage"
 )
 
+// This example serves a page and asks it which queues are paused.
 func Example() {
 	var q typedqueue.RateLimitingQueue[string]
-	p := &page.Page{
-		Title: "Queues of my service",
-		Hosts: []string{"queues.example.com"}, // besides localhost, for a proxy that authenticates users
-	}
-	if err := page.Watch(p, "orders", &q.Queue); err != nil { // before the first use of q
+	var page debugpage.Page
+	if err := debugpage.Watch(&page, "orders", &q.Queue); err != nil {
 		log.Fatal(err)
 	}
-	go p.Record(context.Background()) // collects data for the charts
+	server := httptest.NewServer(&page)
+	defer server.Close()
 
-	http.Handle("/debug/queues", p)
-	log.Fatal(http.ListenAndServe("localhost:8080", nil)) // reachable only from this machine
+	q.AddAll("apples", "pears")
+	resume := q.Pause()
+	defer resume()
+
+	resp, err := http.Get(server.URL + "?format=json")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	var report struct {
+		Paused struct {
+			Items []struct {
+				Name  string
+				Ready int
+			}
+		}
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&report); err != nil {
+		log.Fatal(err)
+	}
+	for _, queue := range report.Paused.Items {
+		fmt.Printf("%s is paused with %d items ready\n", queue.Name, queue.Ready)
+	}
+	// Output: orders is paused with 2 items ready
 }

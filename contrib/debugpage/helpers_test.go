@@ -1,177 +1,204 @@
 package debugpage_test
 
 import (
+	"context"
 	"encoding/json"
-	"io"
+	"html"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/debugpage"
 )
 
-// answer is a response with its body.
-type answer struct {
-	*http.Response
-	body string
-}
+// allClear is the summary of a page that has no problem to report.
+const allClear = "Nothing is stuck"
 
-func get(t *testing.T, method, url string) answer {
+func must(t *testing.T, err error) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return answer{res, string(body)}
 }
 
-func serve(t *testing.T, h http.Handler) string {
+func checkEqual[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
-	s := httptest.NewServer(h)
-	t.Cleanup(s.Close)
-	return s.URL + "/"
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("%s mismatch (-want +got):\n%s", what, diff)
+	}
 }
 
-// ask returns the answer to a query. It uses no network, since that would not work in a bubble.
-func ask(p *page.Page, query string) string {
+// newQueue returns a queue that stays on p until the test ends. Its backoff
+// doubles from one second, without jitter.
+func newQueue[T comparable](t *testing.T, p *debugpage.Page, name string) *typedqueue.RateLimitingQueue[T] {
+	t.Helper()
+	q := &typedqueue.RateLimitingQueue[T]{
+		Limiter: typedqueue.NewItemExponentialFailureRateLimiter[T](time.Second, time.Minute),
+	}
+	must(t, debugpage.Watch(p, name, &q.Queue))
+	t.Cleanup(q.ShutDown)
+	return q
+}
+
+// newFIFO returns a FIFO that stays on p until the test ends.
+func newFIFO(t *testing.T, p *debugpage.Page, name string) *typedqueue.FIFO[string, string] {
+	t.Helper()
+	q := typedqueue.NewFIFO(func(s string) string { return s })
+	must(t, debugpage.WatchFIFO(p, name, q))
+	t.Cleanup(q.ShutDown)
+	return q
+}
+
+// A spyFIFO reports fixed Stats and records how the page uses it.
+type spyFIFO struct {
+	stats     typedqueue.Stats
+	onStats   func() // optional
+	keysCalls int
+}
+
+func (f *spyFIFO) ShuttingDown() bool { return false }
+
+func (f *spyFIFO) Stats() typedqueue.Stats {
+	if f.onStats != nil {
+		f.onStats()
+	}
+	return f.stats
+}
+
+func (f *spyFIFO) Keys() []string {
+	f.keysCalls++
+	return nil
+}
+
+// watch keeps f on p until the test ends.
+func (f *spyFIFO) watch(t *testing.T, p *debugpage.Page, name string) {
+	t.Helper()
+	must(t, debugpage.WatchFIFO(p, name, f))
+	t.Cleanup(func() { runtime.KeepAlive(f) })
+}
+
+// start calls f in a goroutine. The end of the test cancels it and waits for it.
+func start(t *testing.T, f func(context.Context)) {
+	var wg sync.WaitGroup
+	wg.Go(func() { f(t.Context()) })
+	t.Cleanup(wg.Wait)
+}
+
+// startRunner processes q with two workers until the test ends.
+func startRunner(t *testing.T, q *typedqueue.RateLimitingQueue[string], process func(context.Context, string) error) {
+	runner := typedqueue.Runner[string]{
+		Queue:   q,
+		Workers: 2,
+		Process: process,
+		Logger:  slog.New(slog.DiscardHandler),
+	}
+	start(t, func(ctx context.Context) { runner.Run(ctx) })
+}
+
+// request calls h without the network, so that it works in a synctest bubble.
+func request(h http.Handler, method, target string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	p.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/"+query, nil))
+	h.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+target, nil))
+	return w
+}
+
+// get returns the body of the page for a query string.
+func get(t *testing.T, p *debugpage.Page, query string) string {
+	t.Helper()
+	w := request(p, http.MethodGet, "/?"+query)
+	if w.Code != http.StatusOK {
+		t.Errorf("GET ?%s: status = %d, want 200\n%.200s", query, w.Code, w.Body)
+	}
 	return w.Body.String()
 }
 
-// These are the parts of the JSON that the tests read.
+// These types hold the parts of the JSON that the tests inspect.
 type (
 	report struct {
-		Stuck  list
-		Queues struct {
-			Total, Matching int
-			Items           []queue
-		}
+		Stuck, Failing, Postponed list[item]
+		Paused, Queues            list[queue]
+	}
+	list[E any] struct {
+		Total, Matching, Unlisted int
+		Items                     []E
 	}
 	queue struct {
-		Name                       string
-		ShutDown, Stuck            bool
-		OldestSeconds              *float64
-		Ready, Processing, Waiting int
-		Adds                       struct {
-			Total     int
-			PerSecond *float64
-		}
-		Keys    struct{ Processing, Ready, Waiting list }
-		History []struct{ AgoSeconds float64 }
-	}
-	list struct {
-		Total, Matching int
-		Items           []item
+		Name  string
+		Stuck *bool
+		Keys  struct{ Processing, Ready, Waiting list[item] }
 	}
 	item struct {
-		Queue, Key         string
-		KeyBytes, Position int
-		ForSeconds         *float64
-		InSeconds          *float64
-		Stuck              bool
+		Queue, Key, State, Error string
+		Position, Failures       int
+		ForSeconds, InSeconds    float64
 	}
 )
 
-func read(t *testing.T, body string) (r report) {
+func getReport(t *testing.T, p *debugpage.Page, query string) report {
 	t.Helper()
-	if err := json.Unmarshal([]byte(body), &r); err != nil {
-		t.Fatalf("%v in %s", err, body)
-	}
+	var r report
+	must(t, json.Unmarshal([]byte(get(t, p, query+"&format=json")), &r))
 	return r
 }
 
-func (l list) keys() string {
-	var all []string
+func keys(l list[item]) []string {
+	var keys []string
 	for _, it := range l.Items {
-		all = append(all, it.Key)
+		keys = append(keys, it.Key)
 	}
-	return strings.Join(all, " ")
+	return keys
 }
 
-// newQueue returns a queue that p shows under name until the test ends.
-func newQueue[T comparable](t testing.TB, p *page.Page, name string) *typedqueue.RateLimitingQueue[T] {
-	t.Helper()
-	var q typedqueue.RateLimitingQueue[T]
-	if err := page.Watch(p, name, &q.Queue); err != nil {
-		t.Fatal(err)
+func names(l list[queue]) []string {
+	var names []string
+	for _, q := range l.Items {
+		names = append(names, q.Name)
 	}
-	t.Cleanup(func() { runtime.KeepAlive(&q) })
-	return &q
+	return names
 }
 
-// shown returns the text of an HTML page, without its tags, script and style.
-func shown(body string) string {
-	body = regexp.MustCompile(`(?s)<(script|style)>.*?</(script|style)>`).ReplaceAllString(body, "")
-	body = regexp.MustCompile(`<[^>]*>`).ReplaceAllString(body, " ")
-	return strings.Join(strings.Fields(body), " ")
+var (
+	markupPattern = regexp.MustCompile(`(?s)<script.*?</script>|<style.*?</style>|<[^>]*>`)
+	linkPattern   = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
+)
+
+// visibleText returns the text of an HTML page, with white space collapsed.
+func visibleText(page string) string {
+	text := html.UnescapeString(markupPattern.ReplaceAllString(page, " "))
+	return strings.Join(strings.Fields(text), " ")
 }
 
-func wantShown(t *testing.T, body string, texts ...string) {
+// links returns the URLs that an HTML page refers to.
+func links(page string) []string {
+	var urls []string
+	for _, match := range linkPattern.FindAllStringSubmatch(page, -1) {
+		urls = append(urls, html.UnescapeString(match[1]))
+	}
+	return urls
+}
+
+func checkShows(t *testing.T, page string, wants ...string) {
 	t.Helper()
-	text := shown(body)
-	for _, want := range texts {
+	text := visibleText(page)
+	for _, want := range wants {
 		if !strings.Contains(text, want) {
-			t.Errorf("not there: %q\n%.1000s", want, text)
+			t.Errorf("page does not show %q; got:\n%.1500s", want, text)
 		}
 	}
 }
 
-func wantNotShown(t *testing.T, body string, texts ...string) {
+func checkOmits(t *testing.T, page, unwanted string) {
 	t.Helper()
-	text := shown(body)
-	for _, not := range texts {
-		if strings.Contains(text, not) {
-			t.Errorf("there: %q\n%.1000s", not, text)
-		}
-	}
-}
-
-func parse(t *testing.T, raw string) *url.URL {
-	t.Helper()
-	u, err := url.Parse(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return u
-}
-
-// fake is a queue of another type.
-type fake struct {
-	stats        func() typedqueue.Stats
-	shuttingDown func() bool
-	keys         func() []string
-}
-
-func (f *fake) Stats() typedqueue.Stats { return f.stats() }
-func (f *fake) ShuttingDown() bool      { return f.shuttingDown() }
-func (f *fake) Keys() []string          { return f.keys() }
-
-func waitCollected(t *testing.T, collected chan struct{}) {
-	t.Helper()
-	for {
-		runtime.GC()
-		select {
-		case <-collected:
-			return
-		case <-t.Context().Done():
-			t.Fatal("the queue is kept alive")
-		case <-time.After(time.Millisecond):
-		}
+	if text := visibleText(page); strings.Contains(text, unwanted) {
+		t.Errorf("page shows %q, want it omitted; got:\n%.1500s", unwanted, text)
 	}
 }

@@ -11,180 +11,139 @@ import (
 	"example.com/typedqueue"
 )
 
-// Page is an http.Handler that shows queues. The zero Page is ready to use. Set the fields before
-// the first use. It is safe for concurrent use.
+// A Page is an HTTP handler that shows the queues registered with [Watch] and
+// [WatchFIFO]. It does not keep them alive: a queue that is garbage collected
+// disappears from the page.
 //
-// A queue disappears from the page when it has been garbage-collected, which a Page does not
-// prevent.
+// The zero value is ready to use. A Page is safe for concurrent use, but its
+// fields must be set before first use.
 type Page struct {
-	Title string        // the heading; "" means "Queues"
-	Stuck time.Duration // how long a key is processed before it counts as stuck; 0 means a minute
+	// Title is the heading of the page. If empty, "Queues" is used.
+	Title string
 
-	// Hosts are the names and IP addresses, without a port, under which the page may be opened. It can
-	// always be opened as localhost, or at a loopback address such as 127.0.0.1. All other requests are
-	// refused: otherwise any web site could read the page through the browser of a user, with a name of
-	// its own that leads to this machine.
+	// Stuck is how long an attempt may run before its item is reported as
+	// stuck. Zero or less means one minute.
+	Stuck time.Duration
+
+	// Hosts lists the names and IP addresses, without ports, that are accepted
+	// in a request's Host header. "localhost" and loopback addresses are always
+	// accepted. Rejecting all others prevents DNS rebinding, by which any web
+	// site could read the page through a visitor's browser.
 	Hosts []string
 
-	mu      sync.Mutex        // guards everything below, and the samples of the entries
-	entries map[string]*entry // by name
-	start   time.Time         // when Watch was first called; the times of samples count from here
+	mu     sync.Mutex
+	queues map[string]*registration // by name
 }
 
-// entry is a queue that is watched.
-type entry struct {
+// A registration is a Page's record of one queue.
+type registration struct {
 	name    string
-	queue   func() *source // returns nil if the queue has been collected
-	samples []sample       // the oldest first
+	source  func() source // returns nil once the queue is garbage collected
+	history history
 }
 
-// source is a queue of any type.
-type source struct {
-	anyQueue
-	contents func() contents
-}
-
-type anyQueue interface {
-	Stats() typedqueue.Stats
-	ShuttingDown() bool
-}
-
-// contents are the keys of a queue at one moment. First in processing are the oldest, and in failing those
-// with the most failures.
-type contents struct{ processing, ready, waiting, failing keyList }
-
-// keyList is a list of keys. at is nil if only their number is known.
-type keyList struct {
-	n  int
-	at func(i int) keyState
-}
-
-// keyState is a key of any type, and what its queue knows about it.
-type keyState struct {
-	key        any
-	time       time.Duration // how long it has been processed, or when it is due
-	failures   int
-	err        error // the last failure
-	processing bool  // only in the list of those that fail
-}
-
-// Watch shows q on p under name. To watch a RateLimitingQueue r, pass &r.Queue.
+// Watch adds q to p under the given name. For a DelayingQueue or a
+// RateLimitingQueue, pass the address of its embedded Queue. Watch sets
+// q.TrackTime, so it must be called before q is first used.
 //
-// Call Watch before the first use of q, since it sets q.TrackTime. Of keys that were handed out before, the
-// page does not know whether they are stuck.
-//
-// Watch returns an error if name is empty, has more than 256 bytes, or belongs to another queue. A
-// name is free again once its queue has been shut down, removed or garbage-collected.
+// Watch returns an error if name is empty, is longer than 256 bytes, or is in
+// use. A name can be reused once its queue has been shut down, removed or
+// garbage collected. Watch panics if q is nil.
 func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
-	err := watch(p, name, q, readQueue[T])
-	if err == nil && !q.TrackTime {
+	adapt := func(q *typedqueue.Queue[T]) source { return queueSource[T]{Queue: q} }
+	if err := p.register(name, weakSource(q, adapt)); err != nil {
+		return err
+	}
+
+	// A queue that already tracks time may be in use, so avoid a racy write.
+	if !q.TrackTime {
 		q.TrackTime = true
-		q.AddAll() // adds nothing, but makes q notice
 	}
-	return err
-}
-
-func readQueue[T comparable](q *typedqueue.Queue[T]) contents {
-	s := q.Snapshot()
-	slices.SortStableFunc(s.Processing, func(a, b typedqueue.ProcessingItem[T]) int {
-		return cmp.Compare(b.Age, a.Age) // an age that is not known is 0, and comes last
-	})
-	slices.SortStableFunc(s.Failing, func(a, b typedqueue.WaitingItem[T]) int {
-		return cmp.Or(cmp.Compare(b.Failures, a.Failures), cmp.Compare(a.DueIn, b.DueIn))
-	})
-	processing := make(map[T]bool, len(s.Processing))
-	for _, p := range s.Processing {
-		processing[p.Item] = true
-	}
-	return contents{
-		processing: keyList{len(s.Processing), func(i int) keyState { return keyState{key: s.Processing[i].Item, time: s.Processing[i].Age} }},
-		ready:      keyList{len(s.Ready), func(i int) keyState { return keyState{key: s.Ready[i]} }},
-		waiting:    listWaiting(s.Waiting, nil),
-		failing:    listWaiting(s.Failing, processing),
-	}
-}
-
-func listWaiting[T comparable](items []typedqueue.WaitingItem[T], processing map[T]bool) keyList {
-	return keyList{len(items), func(i int) keyState {
-		it := items[i]
-		return keyState{it.Item, it.DueIn, it.Failures, it.Err, processing[it.Item]}
-	}}
-}
-
-// WatchFIFO is Watch for a FIFO or DeltaFIFO. The page shows the pending keys, and how many are
-// being processed, but not for how long.
-func WatchFIFO[K comparable, T any, Q interface {
-	*T
-	Keys() []K
-	Stats() typedqueue.Stats
-	ShuttingDown() bool
-}](p *Page, name string, q Q) error {
-	return watch(p, name, (*T)(q), func(q *T) contents {
-		pending := Q(q).Keys()
-		return contents{ready: keyList{len(pending), func(i int) keyState { return keyState{key: pending[i]} }}}
-	})
-}
-
-// watch adds an entry for q, a queue.
-func watch[T any](p *Page, name string, q *T, read func(*T) contents) error {
-	if q == nil {
-		panic("typedqueue: nil queue")
-	}
-	if name == "" || len(name) > maxText {
-		return fmt.Errorf("typedqueue: a queue name must have 1 to %d bytes, not %d", maxText, len(name))
-	}
-	weakly := weak.Make(q)
-	return p.add(&entry{name: name, queue: func() *source {
-		if q := weakly.Value(); q != nil {
-			return &source{any(q).(anyQueue), func() contents { return read(q) }}
-		}
-		return nil
-	}})
-}
-
-func (p *Page) add(e *entry) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if old := p.entries[e.name]; old != nil {
-		if q := old.queue(); q != nil && !q.ShuttingDown() {
-			return fmt.Errorf("typedqueue: another queue is called %q", e.name)
-		}
-	}
-	if p.entries == nil {
-		p.entries, p.start = make(map[string]*entry), time.Now()
-	}
-	p.entries[e.name] = e
 	return nil
 }
 
-// Remove takes the queue called name off the page, if there is one. The queue itself does not
-// change.
+// FIFO is a constraint satisfied by pointers to [typedqueue.FIFO] and
+// [typedqueue.DeltaFIFO]. K is the key type, and Q is the type pointed to.
+type FIFO[K comparable, Q any] interface {
+	*Q
+	Keys() []K
+	Stats() typedqueue.Stats
+	ShuttingDown() bool
+}
+
+// WatchFIFO is like [Watch] for a FIFO or DeltaFIFO, and may be called at any
+// time. The page lists the pending keys, but only counts those that are
+// processing, failing or postponed.
+func WatchFIFO[K comparable, Q any, P FIFO[K, Q]](p *Page, name string, q P) error {
+	adapt := func(q *Q) source { return fifoSource[K]{monitored: P(q), keys: P(q).Keys} }
+	return p.register(name, weakSource((*Q)(q), adapt))
+}
+
+// Remove removes the named queue from the page, if it is present. The queue
+// itself is not affected.
 func (p *Page) Remove(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.entries, name)
+	delete(p.queues, name)
 }
 
-// live is an entry with its queue, which it keeps alive.
-type live struct {
-	*entry
-	source *source
+// weakSource returns a function that returns adapt(q), or nil once q has been
+// garbage collected.
+func weakSource[Q any](q *Q, adapt func(*Q) source) func() source {
+	if q == nil {
+		panic("typedqueue: nil queue")
+	}
+
+	ref := weak.Make(q)
+	return func() source {
+		if q := ref.Value(); q != nil {
+			return adapt(q)
+		}
+		return nil
+	}
 }
 
-// live returns the entries whose queues have not been collected, by name, and forgets the others.
-func (p *Page) live() []live {
+func (p *Page) register(name string, src func() source) error {
+	if name == "" || len(name) > maxTextBytes {
+		return fmt.Errorf("typedqueue: queue name has %d bytes, want 1 to %d", len(name), maxTextBytes)
+	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := make([]live, 0, len(p.entries))
-	for name, e := range p.entries {
-		if q := e.queue(); q != nil {
-			all = append(all, live{e, q})
-		} else {
-			delete(p.entries, name)
+
+	if previous, ok := p.queues[name]; ok {
+		if q := previous.source(); q != nil && !q.ShuttingDown() {
+			return fmt.Errorf("typedqueue: queue name %q is already in use", name)
 		}
 	}
-	slices.SortFunc(all, func(a, b live) int { return cmp.Compare(a.name, b.name) })
-	return all
+	if p.queues == nil {
+		p.queues = make(map[string]*registration)
+	}
+	p.queues[name] = &registration{name: name, source: src}
+	return nil
 }
 
-func (p *Page) stuckAfter() time.Duration { return cmp.Or(p.Stuck, time.Minute) }
+// registrations returns the registered queues, sorted by name. It removes those
+// that have been garbage collected.
+func (p *Page) registrations() []*registration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	var regs []*registration
+	for name, reg := range p.queues {
+		if reg.source() == nil {
+			delete(p.queues, name)
+			continue
+		}
+		regs = append(regs, reg)
+	}
+	slices.SortFunc(regs, func(a, b *registration) int { return cmp.Compare(a.name, b.name) })
+	return regs
+}
+
+func (p *Page) stuckAfter() time.Duration {
+	if p.Stuck <= 0 {
+		return time.Minute
+	}
+	return p.Stuck
+}

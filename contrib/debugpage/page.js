@@ -1,50 +1,70 @@
-"use strict";
+// Keeps the page current by fetching it again and replacing the report. All
+// rendering happens on the server.
 
-// Loads the page regularly, and replaces the element "live". All text comes from the server.
-(() => {
-	if (document.body.classList.contains("still")) return;
-	const every = 700; // ms
-	const timeout = 10_000; // ms
+const refreshDelayMs = 700;
+const requestTimeoutMs = 10_000;
+
+let lastUpdate = new Date();
+
+function currentReport() {
+	return document.getElementById("report");
+}
+
+function setNotice(text) {
+	// Screen readers announce every assignment, even of the same text.
 	const notice = document.getElementById("notice");
-	const live = () => document.getElementById("live");
-	let answered = new Date();
+	if (notice.textContent !== text) {
+		notice.textContent = text;
+	}
+}
 
-	function selecting() {
-		const selection = getSelection();
-		return !selection.isCollapsed && live().contains(selection.anchorNode);
+function hasSelection() {
+	const selection = getSelection();
+	return !selection.isCollapsed && currentReport().contains(selection.anchorNode);
+}
+
+async function fetchPage() {
+	const response = await fetch(location.href, { signal: AbortSignal.timeout(requestTimeoutMs) });
+	const page = new DOMParser().parseFromString(await response.text(), "text/html");
+	if (!page.getElementById("report")) {
+		throw new Error("the response has no report"); // a proxy's error page, perhaps
+	}
+	return page;
+}
+
+function show(page) {
+	const focused = document.activeElement;
+	currentReport().replaceWith(page.getElementById("report"));
+	document.title = page.title;
+	lastUpdate = new Date();
+
+	if (!focused.isConnected) {
+		document.getElementById(focused.id)?.focus({ preventScroll: true });
+	}
+}
+
+async function refresh() {
+	let page;
+	try {
+		page = await fetchPage();
+	} catch {
+		setNotice(`The server is not responding. Last updated at ${lastUpdate.toLocaleTimeString()}.`);
+		return;
 	}
 
-	function show(next) {
-		const focused = live().contains(document.activeElement) ? document.activeElement.id : "";
-		live().replaceWith(document.adoptNode(next.getElementById("live")));
-		document.title = next.title;
-		if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+	if (hasSelection()) {
+		setNotice("Not refreshing while text is selected.");
+		return;
 	}
+	show(page);
+	setNotice("");
+}
 
-	function say(text) {
-		if (notice.textContent !== text) notice.textContent = text; // so that a screen reader reads it once
+async function poll() {
+	if (!document.hidden) {
+		await refresh();
 	}
+	setTimeout(poll, refreshDelayMs);
+}
 
-	async function refresh() {
-		const answer = await fetch(location.href, { signal: AbortSignal.timeout(timeout) });
-		const next = new DOMParser().parseFromString(await answer.text(), "text/html");
-		if (!next.getElementById("live")) throw new Error("not this page");
-		answered = new Date();
-		if (selecting()) return say("Paused while text is selected.");
-		show(next);
-		say("");
-	}
-
-	async function run() {
-		for (;;) {
-			await new Promise((resolve) => setTimeout(resolve, every));
-			if (document.hidden) continue;
-			try {
-				await refresh();
-			} catch {
-				say(`No answer since ${answered.toLocaleTimeString()}. The page shows the state at that time.`);
-			}
-		}
-	}
-	run();
-})();
+setTimeout(poll, refreshDelayMs);

@@ -1,111 +1,135 @@
 package debugpage
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
 )
 
 const (
-	defaultLimit = 100
-	defaultTop   = 10          // for the lists of what is stuck or fails, since the queues are below them
-	maxLimit     = 1000        // for a list, and for all lists of keys together
-	maxQuery     = 4 * maxText // escaped text is up to four times as long
+	defaultLimit        = 100
+	defaultProblemLimit = 10 // short, because the queues are listed below the problems
+	maxLimit            = 1000
+
+	// maxParamBytes leaves room for a name in which every byte is escaped.
+	maxParamBytes = maxTextBytes * len(`\x00`)
 )
 
-// query is what the parameters of a URL ask for.
+// A query holds the parameters of a request, which the package documentation
+// describes. The zero value selects the overview.
 type query struct {
-	Queue     string // the name of the only queue to show; "" means all
-	Name, Key string // parts of the names and keys to show
-	Limit     int    // the length of lists
-	Top       int    // the length of the lists of what is stuck or fails
-	Paused    bool   // the page does not refresh itself
+	Queue     string
+	Name      string
+	Key       string
+	Limit     int // zero means each list's default
+	NoRefresh bool
 	JSON      bool
 }
 
-// parse reads a raw query. It ignores unknown parameters.
-func parse(raw string) (query, error) {
-	q := query{Limit: defaultLimit, Top: defaultTop}
-	v, err := url.ParseQuery(raw)
+// parseQuery parses a URL's query string. It ignores unknown parameters.
+func parseQuery(raw string) (query, error) {
+	params, err := url.ParseQuery(raw)
 	if err != nil {
-		return q, err
+		return query{}, err
 	}
-	q.Queue, q.Name, q.Key = v.Get("queue"), v.Get("name"), v.Get("key")
-	if max(len(q.Queue), len(q.Name), len(q.Key)) > maxQuery {
-		return q, fmt.Errorf("queue, name and key must not be longer than %d bytes", maxQuery)
+
+	q := query{
+		Queue:     params.Get("queue"),
+		Name:      params.Get("name"),
+		Key:       params.Get("key"),
+		NoRefresh: params.Get("refresh") == "off",
+		JSON:      params.Get("format") == "json",
 	}
-	if s := v.Get("limit"); s != "" {
-		if q.Limit, err = strconv.Atoi(s); err != nil || q.Limit < 1 || q.Limit > maxLimit {
-			return q, fmt.Errorf("limit must be a number from 1 to %d", maxLimit)
+	if max(len(q.Queue), len(q.Name), len(q.Key)) > maxParamBytes {
+		return query{}, fmt.Errorf("queue, name and key must not exceed %d bytes", maxParamBytes)
+	}
+	if params.Get("refresh") != "" && !q.NoRefresh {
+		return query{}, errors.New(`refresh must be "off" or omitted`)
+	}
+	if params.Get("format") != "" && !q.JSON {
+		return query{}, errors.New(`format must be "json" or omitted`)
+	}
+	if limit := params.Get("limit"); limit != "" {
+		q.Limit, err = strconv.Atoi(limit)
+		if err != nil || q.Limit < 1 || q.Limit > maxLimit {
+			return query{}, fmt.Errorf("limit must be a number from 1 to %d", maxLimit)
 		}
-		q.Top = q.Limit
-	}
-	switch v.Get("refresh") {
-	case "":
-	case "off":
-		q.Paused = true
-	default:
-		return q, fmt.Errorf("refresh can only be off")
-	}
-	switch v.Get("format") {
-	case "":
-	case "json":
-		q.JSON = true
-	default:
-		return q, fmt.Errorf("format can only be json")
 	}
 	return q, nil
 }
 
-// Link returns q as a relative URL.
-func (q query) Link() string {
-	v := make(url.Values)
-	for name, value := range map[string]string{"queue": q.Queue, "name": q.Name, "key": q.Key} {
-		if value != "" {
-			v.Set(name, value)
-		}
+func (q query) listLimit() int    { return cmp.Or(q.Limit, defaultLimit) }
+func (q query) problemLimit() int { return cmp.Or(q.Limit, defaultProblemLimit) }
+
+// selects reports whether the named queue should be shown.
+func (q query) selects(name string) bool {
+	if q.Queue != "" {
+		return q.Queue == name || q.Queue == escape(name)
 	}
-	if q.Limited() {
-		v.Set("limit", strconv.Itoa(q.Limit))
+	return matches(name, q.Name)
+}
+
+// Filtered reports whether q may hide some queues or items.
+func (q query) Filtered() bool {
+	return q.Queue != "" || q.Name != "" || q.Key != ""
+}
+
+// OverviewURL returns the URL of the unfiltered overview.
+func (q query) OverviewURL() string {
+	return query{Limit: q.Limit, NoRefresh: q.NoRefresh}.url()
+}
+
+// QueueURL returns the URL of the named queue's page.
+func (q query) QueueURL(name string) string {
+	q.Queue = escape(name)
+	q.Name = ""
+	return q.url()
+}
+
+// ToggleRefreshURL returns the URL that turns refreshing off, or back on.
+func (q query) ToggleRefreshURL() string {
+	q.NoRefresh = !q.NoRefresh
+	return q.url()
+}
+
+// DataURL returns the URL of the same report in JSON.
+func (q query) DataURL() string {
+	q.JSON = true
+	q.NoRefresh = false
+	return q.url()
+}
+
+// MoreURL returns the URL with the highest limit, or "" if q already has it.
+func (q query) MoreURL() string {
+	if q.Limit == maxLimit {
+		return ""
 	}
-	if q.Paused {
-		v.Set("refresh", "off")
+	q.Limit = maxLimit
+	return q.url()
+}
+
+// url encodes q as a relative URL.
+func (q query) url() string {
+	params := make(url.Values)
+	if q.Queue != "" {
+		params.Set("queue", q.Queue)
+	}
+	if q.Name != "" {
+		params.Set("name", q.Name)
+	}
+	if q.Key != "" {
+		params.Set("key", q.Key)
+	}
+	if q.Limit != 0 {
+		params.Set("limit", strconv.Itoa(q.Limit))
+	}
+	if q.NoRefresh {
+		params.Set("refresh", "off")
 	}
 	if q.JSON {
-		v.Set("format", "json")
+		params.Set("format", "json")
 	}
-	return "?" + v.Encode()
-}
-
-// All returns the query for all queues and keys.
-func (q query) All() query { return query{Limit: q.Limit, Top: q.Top, Paused: q.Paused} }
-
-// Of returns the query for the queue of this name.
-func (q query) Of(name string) query {
-	q.Queue, q.Name = plain(name), ""
-	return q
-}
-
-// Pause returns q for a page that is paused, or not.
-func (q query) Pause(paused bool) query {
-	q.Paused = paused
-	return q
-}
-
-// AsJSON returns the query for the same in JSON.
-func (q query) AsJSON() query {
-	q.JSON, q.Paused = true, false
-	return q
-}
-
-// Limited reports whether a limit was given.
-func (q query) Limited() bool { return q.Limit != defaultLimit || q.Top != defaultTop }
-
-// Longest reports whether the limit is the highest.
-func (q query) Longest() bool { return q.Limit == maxLimit }
-
-// Longer returns q with the highest limit.
-func (q query) Longer() query {
-	q.Limit, q.Top = maxLimit, maxLimit
-	return q
+	return "?" + params.Encode()
 }

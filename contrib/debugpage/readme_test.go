@@ -4,37 +4,38 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"strings"
 	"testing"
 )
 
-// TestReadme does what README.md says in a new module with a clone beside it, and builds the program there.
-func TestReadme(t *testing.T) {
-	readme, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	first := func(language string) []byte {
-		return regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(readme)[1]
-	}
-	clone, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestReadmeProgramBuildsInNewModule(t *testing.T) {
+	repository, err := filepath.Abs("../..")
+	must(t, err)
+
 	dir := t.TempDir()
 	module := filepath.Join(dir, "shop")
-	for _, err := range []error{
-		os.Symlink(clone, filepath.Join(dir, "typedqueue")),
-		os.Mkdir(module, 0o777),
-		os.WriteFile(filepath.Join(module, "main.go"), first("go"), 0o666),
-	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+	must(t, os.Symlink(repository, filepath.Join(dir, "typedqueue")))
+	must(t, os.Mkdir(module, 0o777))
+	must(t, os.WriteFile(filepath.Join(module, "main.go"), []byte(firstCodeBlock(t, "go")), 0o666))
+
+	script := "go mod init shop\n" + firstCodeBlock(t, "sh") + "go vet ."
+	cmd := exec.CommandContext(t.Context(), "sh", "-exc", script)
+	cmd.Dir = module
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("README commands failed: %v\n%s", err, out)
 	}
-	c := exec.Command("sh", "-ec", "go mod init shop\n"+string(first("sh"))+"go vet .")
-	c.Dir = module
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Errorf("%v: %s", err, out)
+}
+
+// firstCodeBlock returns the README's first code block in the given language.
+func firstCodeBlock(t *testing.T, language string) string {
+	t.Helper()
+	readme, err := os.ReadFile("README.md")
+	must(t, err)
+
+	_, rest, ok := strings.Cut(string(readme), "```"+language+"\n")
+	if !ok {
+		t.Fatalf("README.md has no %s block", language)
 	}
+	block, _, _ := strings.Cut(rest, "```")
+	return block
 }

@@ -6,9 +6,9 @@ import (
 	_ "embed"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"html/template"
+	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -17,105 +17,116 @@ import (
 	"strings"
 )
 
-//go:embed page.html
-var html string
+// The style sheet and the script are inlined, so the page needs only one URL.
+var (
+	//go:embed page.html
+	pageHTML string
 
-//go:embed page.css
-var style string
+	//go:embed page.css
+	pageCSS string
 
-//go:embed page.js
-var script string
+	//go:embed page.js
+	pageJS string
+)
 
-var pages = template.Must(template.New("page").Funcs(template.FuncMap{
-	"style":   func() template.CSS { return template.CSS(style) },
-	"script":  func() template.JS { return template.JS(script) },
-	"pieces":  pieces,
-	"label":   label,
-	"plain":   plain,
-	"of":      func(q queue, r *report) view { return view{q, r} },
-	"grouped": grouped[int],
-	"total":   grouped[uint64],
-}).Parse(html))
+var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
+	"style":   func() template.CSS { return template.CSS(pageCSS) },
+	"script":  func() template.JS { return template.JS(pageJS) },
+	"escape":  escape,
+	"count":   formatCount[int],
+	"count64": formatCount[uint64],
+}).Parse(pageHTML))
 
-// headers are sent with every answer.
-var headers = map[string]string{
-	"Content-Security-Policy": "default-src 'none'; script-src '" + hash(script) + "'; style-src '" + hash(style) + "'; " +
-		"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
-	"X-Frame-Options":              "DENY",
-	"X-Content-Type-Options":       "nosniff",
-	"Referrer-Policy":              "no-referrer",
-	"Cross-Origin-Resource-Policy": "same-origin",
-	"Cross-Origin-Opener-Policy":   "same-origin",
+// securityHeaders are sent with every response.
+var securityHeaders = map[string]string{
+	"Content-Security-Policy": strings.Join([]string{
+		"default-src 'none'",
+		"script-src " + hashSource(pageJS),
+		"style-src " + hashSource(pageCSS),
+		"connect-src 'self'",
+		"form-action 'self'",
+		"base-uri 'none'",
+		"frame-ancestors 'none'",
+	}, "; "),
 	"Cache-Control":                "no-store",
+	"Cross-Origin-Opener-Policy":   "same-origin",
+	"Cross-Origin-Resource-Policy": "same-origin",
+	"Referrer-Policy":              "no-referrer",
+	"X-Content-Type-Options":       "nosniff",
+	"X-Frame-Options":              "DENY",
 }
 
-// hash returns the hash of text in the form that a content security policy needs.
-func hash(text string) string {
-	sum := sha256.Sum256([]byte(text))
-	return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
+// hashSource returns the Content-Security-Policy source that allows an inline
+// script or style sheet.
+func hashSource(content string) string {
+	sum := sha256.Sum256([]byte(content))
+	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-// ServeHTTP implements http.Handler. It allows only GET and HEAD, and only the hosts of [Page].Hosts.
+// ServeHTTP serves the page. It responds with status 400 to invalid parameters,
+// 403 to a host that [Page.Hosts] does not allow, 404 to an unknown queue, and
+// 405 to methods other than GET and HEAD.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	for name, value := range headers {
+	for name, value := range securityHeaders {
 		w.Header().Set(name, value)
 	}
-	if host := (&url.URL{Host: r.Host}).Hostname(); !p.answersTo(host) {
-		http.Error(w, fmt.Sprintf("this page can only be opened as localhost: to allow %q, add it to the Hosts of the page.Page", host), http.StatusForbidden)
+
+	if host := (&url.URL{Host: r.Host}).Hostname(); !p.allowsHost(host) {
+		msg := fmt.Sprintf("host %q is not allowed: use localhost or add it to Page.Hosts", host)
+		http.Error(w, msg, http.StatusForbidden)
 		return
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "only GET and HEAD are allowed", http.StatusMethodNotAllowed)
+		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
 		return
 	}
-	q, err := parse(r.URL.RawQuery)
+	params, err := parseQuery(r.URL.RawQuery)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	status, kind, body := p.answer(q)
-	w.Header().Set("Content-Type", kind)
-	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	w.WriteHeader(status)
-	_, _ = w.Write(body) // the client may have gone
-}
 
-// answersTo reports whether the page may be opened under host.
-func (p *Page) answersTo(host string) bool {
-	addr, _ := netip.ParseAddr(host) // of a name this is the zero Addr
-	return host == "localhost" || addr.IsLoopback() ||
-		slices.ContainsFunc(p.Hosts, func(allowed string) bool { return strings.EqualFold(allowed, host) })
-}
-
-func (p *Page) answer(q query) (status int, kind string, body []byte) {
-	r, err := p.report(q)
-	status = http.StatusOK
-	if errors.Is(err, errNoQueue) {
+	report := p.report(params)
+	status := http.StatusOK
+	if report.NotFound() {
 		status = http.StatusNotFound
 	}
-	if q.JSON {
-		return status, "application/json", asJSON(r, err)
+	contentType, render := "text/html; charset=utf-8", renderHTML
+	if params.JSON {
+		contentType, render = "application/json", renderJSON
 	}
-	return status, "text/html; charset=utf-8", asHTML(r)
+
+	// Render into a buffer, so that a slow client does not keep the queues and
+	// their snapshots alive.
+	var body bytes.Buffer
+	if err := render(&body, report); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
+	w.WriteHeader(status)
+	w.Write(body.Bytes())
 }
 
-func asJSON(r *report, err error) []byte {
-	var v any = r
-	if err != nil {
-		v = map[string]string{"error": err.Error()}
+func (p *Page) allowsHost(host string) bool {
+	if addr, err := netip.ParseAddr(host); err == nil && addr.IsLoopback() {
+		return true
 	}
-	body, err := json.MarshalIndent(v, "", "\t")
-	if err != nil {
-		panic(err) // all types can be encoded
-	}
-	return append(body, '\n')
+	isHost := func(name string) bool { return strings.EqualFold(name, host) }
+	return isHost("localhost") || slices.ContainsFunc(p.Hosts, isHost)
 }
 
-func asHTML(r *report) []byte {
-	var b bytes.Buffer
-	if err := pages.Execute(&b, r); err != nil {
-		panic(err) // the template fits the report, and a buffer accepts everything
+func renderHTML(w io.Writer, r *report) error {
+	return pageTemplate.Execute(w, r)
+}
+
+func renderJSON(w io.Writer, r *report) error {
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "\t")
+	if r.NotFound() {
+		return enc.Encode(map[string]string{"error": "no such queue"})
 	}
-	return b.Bytes()
+	return enc.Encode(r)
 }

@@ -1,134 +1,160 @@
 package debugpage
 
-import "time"
+import "slices"
 
-// This file has the types and methods that only the HTML template uses.
+// This file holds the types and methods that only the HTML template uses.
 
-// view is a queue and the report that it is in.
-type view struct {
-	Queue queue
-	*report
+// noValue is displayed in place of a value that does not apply.
+const noValue = "–"
+
+// HasProblems reports whether any selected queue is paused, or has stuck,
+// failing or postponed items.
+func (r *report) HasProblems() bool {
+	return slices.ContainsFunc(r.selected, func(q *queue) bool { return q.severity() != severityNone })
 }
 
-// label returns a name as an item, since names are shown like keys.
-func label(name string) item {
-	head, bytes := cut(name)
-	return item{Key: head, KeyBytes: bytes}
+// Postponing reports whether the attempts of any selected queue are returning
+// RetryAfter.
+func (r *report) Postponing() bool {
+	return slices.ContainsFunc(r.selected, func(q *queue) bool { return q.Postponing })
 }
 
-// Late reports whether a key is stuck, as far as that is known.
-func (q queue) Late() bool { return q.Stuck != nil && *q.Stuck }
+// StuckUnknown reports whether any selected queue could be stuck unnoticed.
+func (r *report) StuckUnknown() bool {
+	return slices.ContainsFunc(r.selected, func(q *queue) bool { return q.Stuck == nil })
+}
 
-// Age returns how long the oldest key has been processed.
-func (q queue) Age() string {
+// Truncated reports whether a limit has cut the list short.
+func (l list[E]) Truncated() bool {
+	listable := l.Matching
+	if l.Query.Key == "" {
+		listable -= l.Unlisted
+	}
+	return len(l.Items) < listable
+}
+
+// HasMatches reports whether any item matches the filter.
+func (c *contents) HasMatches() bool {
+	return c.Processing.Matching+c.Ready.Matching+c.Waiting.Matching > 0
+}
+
+// Status describes the item's state as precisely as it is known.
+func (it item) Status() string {
 	switch {
-	case q.Oldest != nil:
+	case it.Age > 0:
+		return it.Age.String()
+	case it.Position > 0:
+		return formatCount(it.Position)
+	case it.State == stateWaiting && it.DueIn > 0:
+		return "in " + it.DueIn.String()
+	case it.State == stateIdle:
+		return noValue
+	default:
+		return string(it.State)
+	}
+}
+
+// Rate formats the counter's increase per second.
+func (c counter) Rate() string {
+	if c.PerSecond == nil {
+		return noValue
+	}
+	return formatRate(*c.PerSecond)
+}
+
+// OldestAge formats the age of the oldest attempt in flight.
+func (q *queue) OldestAge() string {
+	switch {
+	case q.Oldest > 0:
 		return q.Oldest.String()
 	case q.Processing > 0:
 		return "unknown"
+	default:
+		return noValue
 	}
-	return "–"
 }
 
-// Rate returns how fast the counter rises.
-func (c counter) Rate() string {
-	if c.PerSecond == nil {
-		return "–"
-	}
-	return perSecond(*c.PerSecond)
+// ReadyChart returns the chart for the queue's row in the overview.
+func (q *queue) ReadyChart() chart {
+	ready := q.observation.gaugeSeries(func(s sample) float64 { return float64(s.Ready) })
+	return ready.draw(ready.peak())
 }
 
-// Due returns when an item is due, or what it does if it does not wait.
-func (it item) Due() string {
-	switch {
-	case it.Processing:
-		return "processing"
-	case *it.In == 0:
-		return "ready"
-	}
-	return "in " + it.In.String()
-}
-
-// figure is a value with its chart.
+// A figure is a current value with a chart of its history.
 type figure struct {
-	Name, Value string
-	Chart       chart
-	Max         string // the highest value in the chart
-	Stuck       bool
+	Name  string
+	Value string
+	Peak  string // empty if the chart has no data
+	Chart chart
+	Alert bool
 }
 
-func newFigure(name, value string, c chart, text func(float64) string) figure {
-	f := figure{Name: name, Value: value, Chart: c, Max: "no data yet"}
-	if c.Blank < c.Width {
-		f.Max = "max " + text(c.Max)
+// Figures returns the figures for the queue's page.
+func (q *queue) Figures() []figure {
+	// The rates share a scale, to show whether the workers are keeping up.
+	adds := q.observation.rateSeries(func(s sample) uint64 { return s.Adds })
+	completed := q.observation.rateSeries(func(s sample) uint64 { return s.Completed })
+	top := max(adds.peak(), completed.peak())
+
+	return []figure{
+		q.oldestFigure(),
+		q.gaugeFigure("Processing", func(s sample) int { return s.Processing }),
+		rateFigure("Adds/s", q.Adds, adds, top),
+		rateFigure("Completed/s", q.Completed, completed, top),
+		q.gaugeFigure("Ready", func(s sample) int { return s.Ready }),
+		q.gaugeFigure("Scheduled", func(s sample) int { return s.Scheduled }),
+		q.gaugeFigure("Delayed", func(s sample) int { return s.Delayed }),
+		q.gaugeFigure("Failing", func(s sample) int { return s.Failing }),
+	}
+}
+
+func (q *queue) oldestFigure() figure {
+	ages := q.observation.gaugeSeries(func(s sample) float64 { return float64(s.LongestProcessing) })
+	return figure{
+		Name:  "Oldest attempt",
+		Value: q.OldestAge(),
+		Peak:  duration(ages.peak()).String(),
+		Chart: ages.draw(ages.peak()),
+		Alert: q.IsStuck(),
+	}
+}
+
+func (q *queue) gaugeFigure(name string, gauge func(sample) int) figure {
+	values := q.observation.gaugeSeries(func(s sample) float64 { return float64(gauge(s)) })
+	return figure{
+		Name:  name,
+		Value: formatCount(gauge(q.observation.current)),
+		Peak:  formatCount(int(values.peak())),
+		Chart: values.draw(values.peak()),
+	}
+}
+
+func rateFigure(name string, c counter, rates series, top float64) figure {
+	f := figure{Name: name, Value: c.Rate(), Chart: rates.draw(top)}
+	if len(rates) > 0 {
+		f.Peak = formatRate(rates.peak())
 	}
 	return f
 }
 
-// Figures returns the figures for the queue's own page.
-func (q queue) Figures() []figure {
-	count := func(v float64) string { return grouped(int(v)) }
-	age := func(v float64) string { return seconds(v * float64(time.Second)).String() }
-	oldest := newFigure("Oldest in processing", q.Age(), q.Charts.Oldest, age)
-	oldest.Stuck = q.Late()
-	return []figure{
-		oldest,
-		newFigure("Processing", grouped(q.Processing), q.Charts.Processing, count),
-		newFigure("Ready", grouped(q.Ready), q.Charts.Ready, count),
-		newFigure("Waiting", grouped(q.Waiting), q.Charts.Waiting, count),
-		newFigure("Failing", grouped(q.Failing), q.Charts.Failing, count),
-		newFigure("Adds per second", q.Adds.Rate(), q.Charts.Adds, perSecond),
-		newFigure("Done per second", q.Dones.Rate(), q.Charts.Dones, perSecond),
-	}
+// A counterRow is a row in the table of counters.
+type counterRow struct {
+	Name  string
+	Value counter
+	Help  string
 }
 
-// explained is a counter with its meaning.
-type explained struct {
-	Name, Meaning string
-	counter
-}
-
-// Counters returns the counters for the queue's own page.
-func (q queue) Counters() []explained {
-	return []explained{
-		{"Adds", "additions, retries included, that were neither merged nor dropped", q.Adds},
-		{"Merged", "additions that were merged with an earlier one", q.Merged},
-		{"Done", "keys that have been processed, successfully or not", q.Dones},
-		{"Succeeded", "keys that Run has processed successfully", q.Succeeded},
-		{"Retries", "failures after which a retry was scheduled", q.Retries},
-		{"Given up", "keys that Run has given up", q.GivenUp},
-		{"Dropped", "additions that were dropped because the queue was shut down", q.Dropped},
-		{"Stray Dones", "calls of Done for keys that were not processing: a bug in the program", q.StrayDones},
+// Counters returns the table of counters for the queue's page.
+func (q *queue) Counters() []counterRow {
+	return []counterRow{
+		{Name: "Adds", Value: q.Adds, Help: "additions that made an item dirty, including retries"},
+		{Name: "Deduplicated", Value: q.Deduplicated, Help: "additions that caused no further attempt"},
+		{Name: "Rejected", Value: q.Rejected, Help: "additions that a shutdown prevented"},
+		{Name: "Completed", Value: q.Completed, Help: "attempts that ended, whatever their result"},
+		{Name: "Succeeded", Value: q.Succeeded, Help: "attempts that a Runner or Pop saw succeed"},
+		{Name: "Retries", Value: q.Retries, Help: "failures that led to a retry"},
+		{Name: "Postponed", Value: q.Postponed, Help: "attempts that returned RetryAfter"},
+		{Name: "Discarded", Value: q.Discarded, Help: "failures that will not be retried"},
+		{Name: "Unmatched Dones", Value: q.UnmatchedDones, Help: "calls to Done without a Get"},
 	}
-}
-
-// named is a list of keys with its heading.
-type named struct {
-	Name, Order string
-	List        list[item]
-	Unlisted    bool // only the number of keys is known
-}
-
-// Lists returns the lists of keys of the queue.
-func (q queue) Lists() []named {
-	processing := named{Name: "Processing", Order: "oldest first"}
-	if q.Keys.Processing != nil {
-		processing.List = *q.Keys.Processing
-	} else {
-		processing.List.Total, processing.List.Matching, processing.Unlisted = q.Processing, q.Processing, q.Processing > 0
-	}
-	return []named{
-		processing,
-		{"Waiting", "soonest first", q.Keys.Waiting, false},
-		{"Ready", "next first", q.Keys.Ready, false},
-	}
-}
-
-// Matching returns how many keys match.
-func (k *keys) Matching() int {
-	n := k.Ready.Matching + k.Waiting.Matching
-	if k.Processing != nil {
-		n += k.Processing.Matching
-	}
-	return n
 }

@@ -1,0 +1,156 @@
+package debugpage_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/debugpage"
+)
+
+func TestWatchRejectsInvalidNames(t *testing.T) {
+	p := new(debugpage.Page)
+	newQueue[int](t, p, "queue")
+	newFIFO(t, p, "fifo")
+
+	for _, name := range []string{"queue", "fifo", "", strings.Repeat("n", 257)} {
+		err := debugpage.Watch(p, name, new(typedqueue.Queue[int]))
+		if err == nil || !strings.HasPrefix(err.Error(), "typedqueue: ") {
+			t.Errorf("Watch(%.10q) = %v, want a typedqueue error", name, err)
+		}
+	}
+}
+
+func TestWatchPanicsOnNilQueue(t *testing.T) {
+	defer func() { checkEqual(t, "panic", recover(), "typedqueue: nil queue") }()
+	debugpage.Watch[int](new(debugpage.Page), "q", nil)
+}
+
+func TestWatchReusesNameAfterShutDown(t *testing.T) {
+	p := new(debugpage.Page)
+	newQueue[int](t, p, "orders").ShutDown()
+	checkShows(t, get(t, p, ""), "orders shut down")
+
+	newFIFO(t, p, "orders")
+	checkOmits(t, get(t, p, ""), "shut down")
+}
+
+func TestWatchCannotTimeEarlierAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q typedqueue.Queue[string]
+		defer q.ShutDown()
+		q.AddAll("before", "after")
+		q.Get()
+
+		p := new(debugpage.Page)
+		must(t, debugpage.Watch(p, "q", &q))
+		checkOmits(t, get(t, p, ""), allClear)
+		checkShows(t, get(t, p, "queue=q"), "Oldest attempt unknown")
+		checkEqual(t, "stuck", getReport(t, p, "").Queues.Items[0].Stuck, nil)
+
+		q.Get()
+		time.Sleep(time.Minute)
+		checkEqual(t, "stuck items", keys(getReport(t, p, "").Stuck), []string{"after"})
+	})
+}
+
+func TestWatchFIFOAcceptsDeltaFIFO(t *testing.T) {
+	q := typedqueue.NewDeltaFIFO(func(n int) int { return n })
+	defer q.ShutDown()
+	q.Add(7)
+
+	p := new(debugpage.Page)
+	must(t, debugpage.WatchFIFO(p, "q", q))
+	ready := getReport(t, p, "queue=q").Queues.Items[0].Keys.Ready
+	checkEqual(t, "ready keys", keys(ready), []string{"7"})
+}
+
+func TestRemoveIsIdempotent(t *testing.T) {
+	p := new(debugpage.Page)
+	newQueue[int](t, p, "q")
+
+	p.Remove("q")
+	p.Remove("q")
+	checkShows(t, get(t, p, ""), "No queues are being watched.")
+}
+
+func TestPageDoesNotKeepQueuesAlive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		newQueue[int](t, p, "kept")
+		q := new(typedqueue.DelayingQueue[int])
+		must(t, debugpage.Watch(p, "dropped", &q.Queue))
+		q.AddAfter(1, time.Hour)
+		get(t, p, "queue=dropped")
+		start(t, p.Record)
+		synctest.Wait()
+
+		runtime.KeepAlive(q)
+		runtime.GC()
+
+		checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"kept"})
+		checkShows(t, request(p, http.MethodGet, "/?queue=dropped").Body.String(), "No such queue")
+		newQueue[int](t, p, "dropped") // the name is available again
+	})
+}
+
+func TestPageIsUnlockedWhileReadingStats(t *testing.T) {
+	p := new(debugpage.Page)
+	newQueue[int](t, p, "other")
+	spy := &spyFIFO{onStats: func() { p.Remove("other") }}
+	spy.watch(t, p, "spy")
+
+	get(t, p, "") // deadlocks if the page is locked
+	checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"spy"})
+}
+
+// A reentrantItem uses its queue and page while it is being formatted.
+type reentrantItem struct {
+	queue *typedqueue.RateLimitingQueue[any]
+	page  *debugpage.Page
+}
+
+func (r reentrantItem) String() string {
+	r.page.Remove("other")
+	return fmt.Sprint("one of ", r.queue.Len())
+}
+
+func TestItemsAreFormattedWithoutLocks(t *testing.T) {
+	p := new(debugpage.Page)
+	q := newQueue[any](t, p, "q")
+	q.Add(reentrantItem{queue: q, page: p})
+
+	checkShows(t, get(t, p, "queue=q&key=one"), "one of 1")
+}
+
+func TestPageIsSafeForConcurrentUse(t *testing.T) {
+	p := &debugpage.Page{Stuck: time.Microsecond}
+	q := newQueue[string](t, p, "q")
+	start(t, p.Record)
+	startRunner(t, q, func(context.Context, string) error { return errors.New("failed") })
+
+	var wg sync.WaitGroup
+	for _, name := range []string{"a", "b", "c", "d"} {
+		wg.Go(func() {
+			for i := range 15 {
+				q.Add(fmt.Sprint(i))
+				if err := debugpage.Watch(p, name, new(typedqueue.Queue[int])); err != nil {
+					t.Error(err)
+				}
+				get(t, p, "")
+				get(t, p, "queue=q")
+				get(t, p, "key=1&format=json")
+				p.Remove(name)
+			}
+		})
+	}
+	wg.Wait()
+}
