@@ -1,38 +1,57 @@
-"use strict";
+// Buttons post to the server, which sends the page again whenever it changes.
 
-// Buttons tell the program what to do. It sends back the parts of the page that have changed.
+const slideTiming = { duration: 500, easing: "ease-in-out" };
+
+// update copies the live regions that have changed, leaving the focus alone.
+function update(html) {
+	const page = new DOMParser().parseFromString(html, "text/html");
+	for (const next of page.querySelectorAll("[data-live]")) {
+		const current = document.getElementById(next.id);
+		if (current.innerHTML !== next.innerHTML) {
+			current.replaceChildren(...next.childNodes);
+		}
+	}
+}
+
+function locateItems() {
+	return [...document.querySelectorAll(".item")].map((element) => ({
+		element,
+		name: element.textContent,
+		region: element.closest("[data-live]"),
+		rect: element.getBoundingClientRect(),
+	}));
+}
+
+// slideItems animates each item from its previous location. An item can appear
+// in several regions, so a location in the same region is preferred.
+function slideItems(previous) {
+	for (const to of locateItems()) {
+		const candidates = previous.filter(({ name }) => name === to.name);
+		const from = candidates.find(({ region }) => region === to.region) ?? candidates.at(-1);
+		if (!from || from.element === to.element) {
+			continue;
+		}
+		const offset = `${from.rect.x - to.rect.x}px ${from.rect.y - to.rect.y}px`;
+		to.element.animate({ translate: [offset, "none"] }, slideTiming);
+	}
+}
+
 addEventListener("submit", (event) => {
 	event.preventDefault();
-	fetch("/do", { method: "POST", body: new URLSearchParams(new FormData(event.target, event.submitter)) });
+	const body = new URLSearchParams(new FormData(event.target));
+	fetch(event.submitter.formAction, { method: "POST", body });
 });
 
 const events = new EventSource("/events");
-events.onerror = () => (document.getElementById("now").textContent = "The program has stopped.");
+
 events.onmessage = (event) => {
-	const before = places();
-	for (const [id, html] of Object.entries(JSON.parse(event.data))) document.getElementById(id).innerHTML = html;
-	if (!matchMedia("(prefers-reduced-motion: reduce)").matches) glide(before);
+	const previous = locateItems();
+	update(event.data);
+	if (!matchMedia("(prefers-reduced-motion: reduce)").matches) {
+		slideItems(previous);
+	}
 };
 
-const keys = () => document.querySelectorAll("[data-key]");
-const name = (e) => e.closest("[id]").id + e.dataset.key;
-
-// places returns where the keys are, by their names and also by the places that they are in.
-function places() {
-	const all = new Map();
-	for (const e of keys()) {
-		const at = e.getBoundingClientRect();
-		all.set(e.dataset.key, at).set(name(e), at);
-	}
-	return all;
-}
-
-// glide moves the keys from where they were to where they are.
-function glide(before) {
-	for (const e of keys()) {
-		const from = before.get(name(e)) ?? before.get(e.dataset.key);
-		const to = e.getBoundingClientRect();
-		if (!from || (from.x === to.x && from.y === to.y)) continue;
-		e.animate({ transform: [`translate(${from.x - to.x}px, ${from.y - to.y}px)`, "none"] }, { duration: 500, easing: "ease-in-out" });
-	}
-}
+events.onerror = () => {
+	document.getElementById("caption").textContent = "The program has stopped.";
+};

@@ -2,232 +2,279 @@ package browser
 
 import (
 	"context"
-	"flag"
+	_ "embed"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
-	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
-	cdppage "github.com/chromedp/cdproto/page"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+
+	"example.com/typedqueue/test/internal/tools"
 )
 
-var update = flag.Bool("update", false, "write the screenshots of the README anew")
+const (
+	pollInterval = 25 * time.Millisecond
 
-// chromium is the browser of all tests. Each test opens its own tabs.
-var chromium context.Context
+	// hangTimeout turns a hang into a failure that says what was expected.
+	hangTimeout = 2 * time.Minute
+)
+
+// helperScript defines the functions that tests call inside a page.
+//
+//go:embed testdata/helpers.js
+var helperScript string
+
+// The tests share one browser, which the first call to newTab starts.
+var browser struct {
+	once sync.Once
+	ctx  context.Context
+	stop context.CancelFunc
+	err  error
+}
 
 func TestMain(m *testing.M) {
-	flag.Parse()
-	os.Exit(run(m))
+	m.Run()
+	if browser.stop != nil {
+		browser.stop()
+	}
 }
 
-func run(m *testing.M) int {
-	path := find()
-	if path == "" {
-		fmt.Println("SKIPPED: chromium is not installed, so the page was not tested in a browser")
-		_ = flag.Set("test.run", "^$") // go test hides that line, but then says that no tests were run
-		return m.Run()
-	}
-	dir, err := os.MkdirTemp("", "page-browser-")
-	if err != nil {
-		fmt.Println(err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	ctx, cancel := chromedp.NewExecAllocator(context.Background(),
+func startBrowser(path string) {
+	// The sandbox is unavailable to root and on many CI hosts, and the browser
+	// loads only our own pages.
+	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(path),
-		chromedp.UserDataDir(dir),
-		chromedp.Headless, chromedp.NoSandbox, chromedp.NoFirstRun, chromedp.DisableGPU,
-		chromedp.Flag("disable-quic", true),
-		chromedp.Flag("disable-background-networking", true),
-		chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("disable-sync", true),
-		chromedp.Flag("disable-dev-shm-usage", true),
+		chromedp.NoSandbox,
+		chromedp.DisableGPU,
+		chromedp.WSURLReadTimeout(hangTimeout),
 	)
-	defer cancel()
-	chromium, cancel = chromedp.NewContext(ctx)
-	defer cancel()
-	if err := chromedp.Do(chromium); err != nil {
-		fmt.Println("chromium does not start:", err)
-		return 1
+	allocator, stopAllocator := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, cancel := chromedp.NewContext(allocator)
+
+	browser.ctx = ctx
+	browser.stop = func() {
+		cancel()
+		stopAllocator()
 	}
-	return m.Run()
+	browser.err = chromedp.Do(ctx)
 }
 
-// find returns the path of the browser, or "". The environment variable CHROMIUM can name it.
-func find() string {
-	for _, name := range []string{os.Getenv("CHROMIUM"), "chromium", "chromium-browser", "google-chrome"} {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	return ""
-}
-
-// tab is a tab of the browser.
+// A tab is a browser tab that belongs to one test.
 type tab struct {
-	*testing.T
+	t   *testing.T
 	ctx context.Context
 
-	mu       sync.Mutex // guards problems
+	mu       sync.Mutex
 	problems []string
 }
 
-// open opens an empty tab until the test ends. The test fails if the browser reports a problem.
-func open(t *testing.T, width, height int64, setup ...chromedp.Action[chromedp.Void]) *tab {
+// newTab opens a tab until the test ends. Any uncaught exception, dialog or
+// Content-Security-Policy violation in it fails the test.
+func newTab(t *testing.T) *tab {
 	t.Helper()
-	b := openWithProblems(t, width, height, setup...)
+	// Chrome comes first because on Ubuntu, chromium may be a confined snap.
+	path := tools.Require(t, "google-chrome", "chromium", "chromium-browser")
+	browser.once.Do(func() { startBrowser(path) })
+	if browser.err != nil {
+		t.Fatalf("starting %s: %v", path, browser.err)
+	}
+
+	ctx, cancel := chromedp.NewContext(browser.ctx)
+	tab := &tab{t: t, ctx: ctx}
 	t.Cleanup(func() {
-		for _, p := range b.reported() {
-			t.Error("the browser reports:", p)
+		cancel()
+		for _, problem := range tab.takeProblems() {
+			t.Errorf("browser reported: %s", problem)
 		}
 	})
-	return b
+
+	must(t, chromedp.Listen(ctx, tab.recordProblem))
+	tab.resize(1000, 800)
+	call(tab, page.AddScriptToEvaluateOnNewDocument,
+		page.AddScriptToEvaluateOnNewDocumentParams{Source: helperScript})
+	return tab
 }
 
-// openWithProblems is open for tests in which problems are expected.
-func openWithProblems(t *testing.T, width, height int64, setup ...chromedp.Action[chromedp.Void]) *tab {
-	t.Helper()
-	ctx, cancel := chromedp.NewContext(chromium)
-	t.Cleanup(cancel)
-	if end, ok := t.Deadline(); ok { // leave time to say what went wrong
-		ctx, cancel = context.WithDeadline(ctx, end.Add(-10*time.Second))
-		t.Cleanup(cancel)
-	}
-	b := &tab{T: t, ctx: ctx}
-	if err := chromedp.Listen(ctx, b.listen); err != nil {
-		t.Fatal(err)
-	}
-	b.do(chromedp.EmulateViewport(width, height))
-	b.do(setup...)
-	return b
-}
+func (tab *tab) recordProblem(event any) {
+	tab.mu.Lock()
+	defer tab.mu.Unlock()
 
-// listen stores problems: violations of the content policy, exceptions and dialogs.
-func (b *tab) listen(event any) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	switch e := event.(type) {
 	case *log.EventEntryAdded:
-		if e.Entry.Source == log.EntrySourceNetwork {
-			break // a 404 that a test asks for
-		}
-		if e.Entry.Level == log.EntryLevelError || e.Entry.Level == log.EntryLevelWarning {
-			b.problems = append(b.problems, e.Entry.Text)
+		// Tests cause network errors on purpose.
+		severe := e.Entry.Level == log.EntryLevelError || e.Entry.Level == log.EntryLevelWarning
+		if severe && e.Entry.Source != log.EntrySourceNetwork {
+			tab.problems = append(tab.problems, e.Entry.Text)
 		}
 	case *runtime.EventExceptionThrown:
-		b.problems = append(b.problems, e.ExceptionDetails.Text)
-	case *cdppage.EventJavascriptDialogOpening:
-		b.problems = append(b.problems, "dialog: "+e.Message)
+		tab.problems = append(tab.problems, e.ExceptionDetails.Text)
+	case *page.EventJavascriptDialogOpening:
+		tab.problems = append(tab.problems, "dialog: "+e.Message)
 	}
 }
 
-func (b *tab) reported() []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Clone(b.problems)
+// takeProblems returns the problems recorded since the previous call.
+func (tab *tab) takeProblems() []string {
+	tab.mu.Lock()
+	defer tab.mu.Unlock()
+
+	problems := tab.problems
+	tab.problems = nil
+	return problems
 }
 
-func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
-	b.Helper()
-	if err := chromedp.Do(b.ctx, steps...); err != nil {
-		b.Fatal(err)
+// run performs an action in the tab and returns its result.
+func run[T any](tab *tab, action chromedp.Action[T]) T {
+	tab.t.Helper()
+	result, err := chromedp.Run(tab.ctx, action)
+	must(tab.t, err)
+	return result
+}
+
+// call sends a DevTools protocol command to the tab.
+func call[P, R any](tab *tab, command cdp.Command[P, R], params P) {
+	tab.t.Helper()
+	_, err := chromedp.Call(tab.ctx, command, params)
+	must(tab.t, err)
+}
+
+// eval returns the value of a JavaScript expression.
+func eval[T any](tab *tab, expression string) T {
+	tab.t.Helper()
+	return run(tab, chromedp.Evaluate[T](expression))
+}
+
+// checkValue checks the value of a JavaScript expression.
+func checkValue[T comparable](tab *tab, expression string, want T) {
+	tab.t.Helper()
+	if got := eval[T](tab, expression); got != want {
+		tab.t.Errorf("%s = %v, want %v", expression, got, want)
 	}
 }
 
-// eval returns the value of an expression in the page.
-func eval[V any](b *tab, expression string) V {
-	b.Helper()
-	v, err := chromedp.Run(b.ctx, chromedp.Evaluate[V](expression))
-	if err != nil {
-		b.Fatalf("%s: %v", expression, err)
-	}
-	return v
+// exec runs a JavaScript statement.
+func (tab *tab) exec(statement string) {
+	tab.t.Helper()
+	eval[bool](tab, statement+"; true") // Evaluate needs a value
 }
 
-// until waits until an expression is true in the page, which may reload meanwhile.
-func (b *tab) until(expression string) {
-	b.Helper()
+// audit fails the test for each defect that a function in helperScript finds.
+func (tab *tab) audit(function string) {
+	tab.t.Helper()
+	for _, defect := range eval[[]string](tab, function+"()") {
+		url := eval[string](tab, "location.href")
+		tab.t.Errorf("%.80s at %dpx: %s", url, eval[int](tab, "innerWidth"), defect)
+	}
+}
+
+func (tab *tab) navigate(url string) {
+	tab.t.Helper()
+	run(tab, chromedp.Navigate(url))
+}
+
+func (tab *tab) resize(width, height int64) {
+	tab.t.Helper()
+	run(tab, chromedp.EmulateViewport(width, height))
+}
+
+// setColorScheme selects "light" or "dark". It also turns animations off, so
+// that the page can be measured and captured.
+func (tab *tab) setColorScheme(scheme string) {
+	tab.t.Helper()
+	call(tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{
+			{Name: "prefers-color-scheme", Value: scheme},
+			{Name: "prefers-reduced-motion", Value: "reduce"},
+		},
+	})
+}
+
+// click clicks an element. Unlike chromedp.Click, it cannot fail because a
+// refresh replaces the element.
+func (tab *tab) click(selector string) {
+	tab.t.Helper()
+	tab.exec(fmt.Sprintf("document.querySelector(%q).click()", selector))
+}
+
+// sendKeys focuses an element and types keys.
+func (tab *tab) sendKeys(selector, keys string) {
+	tab.t.Helper()
+	tab.exec(fmt.Sprintf("document.querySelector(%q).focus()", selector))
+	run(tab, chromedp.KeyEvent(keys))
+}
+
+// waitFor waits until the page has loaded and a JavaScript condition holds.
+// Unlike chromedp.Poll, it survives navigation.
+func (tab *tab) waitFor(condition string) {
+	tab.t.Helper()
+	action := chromedp.Evaluate[bool](`document.readyState === "complete" && !!(` + condition + `)`)
+	deadline := time.Now().Add(hangTimeout)
 	for {
-		ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression))
+		ok, err := chromedp.Run(tab.ctx, action)
 		if ok {
 			return
 		}
-		select {
-		case <-b.ctx.Done():
-			b.Fatalf("never true: %s (%v)\n%s", expression, err, b.text())
-		case <-time.After(5 * time.Millisecond):
+		if time.Now().After(deadline) {
+			text := eval[string](tab, "document.body.innerText")
+			tab.t.Fatalf("timed out waiting for %s (error: %v); the page shows:\n%s", condition, err, text)
 		}
+		time.Sleep(pollInterval)
 	}
 }
 
-// click clicks on the middle of an element. chromedp.Click fails if the element is replaced
-// meanwhile.
-func (b *tab) click(selector string) {
-	b.Helper()
-	at := eval[[]float64](b, fmt.Sprintf(`(() => {
-		const e = document.querySelector(%q);
-		e.scrollIntoView({ block: "center", behavior: "instant" });
-		const r = e.getBoundingClientRect();
-		return [r.left + r.width / 2, r.top + r.height / 2];
-	})()`, selector))
-	b.do(chromedp.MouseClickXY(at[0], at[1]))
+// waitForText waits until an element contains text.
+func (tab *tab) waitForText(selector, text string) {
+	tab.t.Helper()
+	tab.waitFor(fmt.Sprintf("document.querySelector(%q)?.innerText.includes(%q)", selector, text))
 }
 
-// typeInto types text into a field.
-func (b *tab) typeInto(selector, text string) {
-	b.Helper()
-	b.click(selector)
-	b.do(chromedp.KeyEvent(text))
-}
-
-func (b *tab) text() string {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), 5*time.Second)
-	defer cancel()
-	text, _ := chromedp.Run(ctx, chromedp.Evaluate[string](`document.body.innerText`))
-	return text
-}
-
-// media sets the preferred color scheme, light or dark.
-func media(scheme string) chromedp.Action[chromedp.Void] {
-	return chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
-		_, err := chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
-		})
-		return err
-	})
-}
-
-// withoutScript turns JavaScript off.
-func withoutScript() chromedp.Action[chromedp.Void] {
-	return chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
-		_, err := chromedp.Call(ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
-		return err
-	})
-}
-
-// recordTimers appends the delay of each setTimeout to the variable timers.
-func recordTimers() chromedp.Action[chromedp.Void] {
-	return chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
-		_, err := chromedp.Call(ctx, cdppage.AddScriptToEvaluateOnNewDocument, cdppage.AddScriptToEvaluateOnNewDocumentParams{
-			Source: `var timers = []; { const set = setTimeout; setTimeout = (f, delay) => { timers.push(delay); return set(f, delay); }; }`,
-		})
-		return err
-	})
-}
-
+// serve serves h until the test ends and returns its URL.
 func serve(t *testing.T, h http.Handler) string {
-	t.Helper()
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
 	return server.URL
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The other tests are only as good as the harness's ability to find defects.
+func TestHarnessDetectsDefects(t *testing.T) {
+	tab := newTab(t)
+	tab.navigate(serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Security-Policy", "script-src 'none'")
+		io.WriteString(w, `<!DOCTYPE html>
+			<body style="background: white; color: silver; width: 5000px">
+			<script>alert(1)</script>
+			<marquee>Pale text</marquee>`)
+	})))
+
+	defects := eval[string](tab, "[...findVisualDefects(), ...findInjectedMarkup()].join()")
+	for _, want := range []string{"scrolls horizontally", "contrast", "marquee"} {
+		if !strings.Contains(defects, want) {
+			t.Errorf("defects = %q, want them to include %q", defects, want)
+		}
+	}
+
+	deadline := time.Now().Add(hangTimeout)
+	for len(tab.takeProblems()) == 0 {
+		if time.Now().After(deadline) {
+			t.Fatal("the blocked script was not reported")
+		}
+		time.Sleep(pollInterval)
+	}
 }

@@ -1,3 +1,7 @@
-// Package browser tests package page in a browser. It is a module of its own, so that page does not
-// depend on chromedp.
+// Package browser tests the debug page and the play example in headless Chromium
+// or Google Chrome.
+//
+// To regenerate the images in the documentation, run:
+//
+//	go test -run Screenshots -update
 package browser

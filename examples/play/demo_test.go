@@ -1,0 +1,178 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// startDemo returns a demo that plays until the test ends.
+func startDemo(t *testing.T) *demo {
+	d := newDemo()
+	go d.run(t.Context())
+	return d
+}
+
+// captions returns the text of d's events, oldest first. It also checks that
+// their links to the queue's source work.
+func captions(t *testing.T, d *demo) []string {
+	t.Helper()
+	var texts []string
+	for _, e := range slices.Backward(d.view().Events) {
+		texts = append(texts, e.Text)
+		if e.Method == "" {
+			continue
+		}
+		l, err := findMethod(e.Method)
+		if err != nil || !strings.Contains(l.Method, ") "+e.Method+"(") {
+			t.Errorf("findMethod(%q) = %q, %v, want its declaration", e.Method, l.Method, err)
+		}
+	}
+	return texts
+}
+
+func checkCaption(t *testing.T, d *demo, want string) {
+	t.Helper()
+	got := captions(t, d)
+	if len(got) == 0 || !strings.Contains(got[len(got)-1], want) {
+		t.Errorf("captions = %q, want the last to contain %q", got, want)
+	}
+}
+
+func TestScenariosExplainEachStep(t *testing.T) {
+	transcripts := map[string][]string{
+		"Deduplication": {
+			"Item a is added and becomes ready.",
+			"Item b is added and becomes ready.",
+			"Item a is added but is already queued. It keeps its position.",
+			"Item a is added but is already queued. It keeps its position.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"Worker 2 gets item b, which moves from dirty to processing.",
+			"Worker 1 is done with item a. It is not dirty, so it leaves the queue.",
+			"Worker 2 is done with item b. It is not dirty, so it leaves the queue.",
+		},
+		"Late change": {
+			"Item a is added and becomes ready.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"Item a is added while it is processing. It is marked dirty, but is not ready until Done.",
+			"Item a is added again. It is already dirty, so nothing changes.",
+			"Worker 1 is done with item a. It is dirty, so it becomes ready again.",
+			"Worker 2 gets item a, which moves from dirty to processing.",
+			"Worker 2 is done with item a. It is not dirty, so it leaves the queue.",
+		},
+		"Backoff": {
+			"Item a is added and becomes ready.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"Worker 1 fails. Item a backs off for 4s.",
+			"Item a is added during its backoff. The retry covers this change too.",
+			"Item a is due and becomes ready.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"Worker 1 fails. Item a backs off for 8s.",
+			"Item a is due and becomes ready.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"Worker 1 is done with item a. It is not dirty, so it leaves the queue.",
+		},
+		"Shutdown": {
+			"Item a is added and becomes ready.",
+			"Item b is added and becomes ready.",
+			"Worker 1 gets item a, which moves from dirty to processing.",
+			"The program is stopping. Workers finish their items and take no more.",
+			"Worker 1 is done with item a. It is not dirty, so it leaves the queue.",
+			"Drain shuts the queue down and returns what remains: b.",
+			"Item c is rejected because the queue has shut down.",
+		},
+	}
+	for _, s := range scenarios {
+		t.Run(s.Name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := startDemo(t)
+				d.load(s)
+				time.Sleep(time.Minute)
+
+				want := append([]string{s.intro}, transcripts[s.Name]...)
+				if diff := cmp.Diff(want, captions(t, d)); diff != "" {
+					t.Errorf("captions mismatch (-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}
+
+func TestCaptionReflectsStateOfItem(t *testing.T) {
+	tests := []struct {
+		ops  []operation
+		want string
+	}{
+		{ops: []operation{addAfter("a"), add("a")}, want: "becomes ready"},
+		{ops: []operation{addAfter("a"), addAfter("a")}, want: "already scheduled"},
+		{ops: []operation{addAfter("a"), add("a"), get(1), done(1)}, want: "still scheduled"},
+		{ops: []operation{add("a"), get(1), addAfter("a"), done(1)}, want: "still scheduled"},
+		{ops: []operation{add("a"), get(1), add("a"), fail(1)}, want: "backs off for 4s"},
+		{ops: []operation{add("a"), get(1), fail(1), addAfter("a")}, want: "to be added in 5s"},
+		{ops: []operation{fail(3)}, want: "Worker 3 is idle"},
+		{ops: []operation{drain}, want: "No work remains"},
+		{ops: []operation{drain, addAfter("a")}, want: "rejected"},
+	}
+	for _, tt := range tests {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDemo()
+			d.perform(tt.ops...)
+			checkCaption(t, d, tt.want)
+		})
+	}
+}
+
+func TestStepPausesWorkersButNotTimers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := startDemo(t)
+		d.step()
+		checkCaption(t, d, "No item is ready")
+
+		d.perform(add("a"), addAfter("a"))
+		d.step()
+		time.Sleep(time.Minute)
+		checkCaption(t, d, "Item a is due while it is processing")
+
+		d.togglePause()
+		time.Sleep(time.Minute)
+		checkCaption(t, d, "leaves the queue")
+	})
+}
+
+func TestSpeedScalesAttempts(t *testing.T) {
+	for speed, want := range map[float64]string{1: "Worker 1 is done", 0.5: "Worker 1 gets"} {
+		synctest.Test(t, func(t *testing.T) {
+			d := startDemo(t)
+			d.multiplySpeed(speed)
+			d.perform(add("a"))
+
+			time.Sleep(workerStepDelay + attemptDuration + time.Second)
+			checkCaption(t, d, want)
+		})
+	}
+}
+
+func TestStopDrainsQueueAndResetReplacesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := startDemo(t)
+		d.perform(add("a"), add("b"), get(1), stop)
+		time.Sleep(time.Minute)
+		checkCaption(t, d, "returns what remains: b.")
+
+		d.reset()
+		d.perform(add("a"))
+		checkCaption(t, d, "becomes ready")
+	})
+}
+
+func TestUserOperationEndsScenario(t *testing.T) {
+	d := newDemo()
+	d.load(scenarios[0])
+	d.perform(add("d"))
+	d.step()
+	checkCaption(t, d, "Worker 1 gets item d")
+}

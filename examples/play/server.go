@@ -1,0 +1,124 @@
+package main
+
+import (
+	"embed"
+	"fmt"
+	"html/template"
+	"io"
+	"log"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+//go:embed play.css play.js
+var staticFiles embed.FS
+
+//go:embed play.html source.html
+var templateFiles embed.FS
+
+var templates = template.Must(template.ParseFS(templateFiles, "*.html"))
+
+func newHandler(d *demo) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /", http.FileServerFS(staticFiles))
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { d.renderPage(w) })
+	mux.HandleFunc("GET /events", d.serveEvents)
+	mux.HandleFunc("GET /source/{method}", serveSource)
+
+	mux.Handle("POST /pause", button(d.togglePause))
+	mux.Handle("POST /step", button(d.step))
+	mux.Handle("POST /slower", button(func() { d.multiplySpeed(0.5) }))
+	mux.Handle("POST /faster", button(func() { d.multiplySpeed(2) }))
+	mux.Handle("POST /reset", button(d.reset))
+	mux.Handle("POST /stop", button(func() { d.perform(stop) }))
+	mux.Handle("POST /add", itemButton(func(item string) { d.perform(add(item)) }))
+	mux.Handle("POST /add-after", itemButton(func(item string) { d.perform(addAfter(item)) }))
+	mux.Handle("POST /add-thrice", itemButton(func(item string) {
+		d.perform(add(item), add(item), add(item))
+	}))
+	for _, id := range workers {
+		mux.Handle(fmt.Sprintf("POST /done/%d", id), button(func() { d.perform(done(id)) }))
+		mux.Handle(fmt.Sprintf("POST /fail/%d", id), button(func() { d.perform(fail(id)) }))
+	}
+	for i, s := range scenarios {
+		mux.Handle(fmt.Sprintf("POST /scenario/%d", i), button(func() { d.load(s) }))
+	}
+
+	return requireLocalhost(http.NewCrossOriginProtection().Handler(mux))
+}
+
+// button returns a handler that calls action.
+func button(action func()) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		action()
+		w.WriteHeader(http.StatusNoContent)
+	}
+}
+
+// itemButton returns a handler that calls action with the selected item.
+func itemButton(action func(item string)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		item := r.FormValue("item")
+		if !slices.Contains(items, item) {
+			http.Error(w, "unknown item", http.StatusBadRequest)
+			return
+		}
+		action(item)
+		w.WriteHeader(http.StatusNoContent)
+	}
+}
+
+// requireLocalhost rejects requests for other hosts, to prevent DNS rebinding.
+func requireLocalhost(h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		host := (&url.URL{Host: r.Host}).Hostname()
+		if host != "127.0.0.1" && host != "localhost" {
+			http.Error(w, "host must be 127.0.0.1 or localhost", http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	}
+}
+
+// serveEvents sends the page as a server-sent event whenever it changes.
+func (d *demo) serveEvents(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+
+	var sent string
+	ticks := time.Tick(pollInterval)
+	for {
+		var page strings.Builder
+		d.renderPage(&page)
+		if page.String() != sent {
+			sent = page.String()
+			if err := writeEvent(w, sent); err != nil {
+				return // the browser has disconnected
+			}
+		}
+
+		select {
+		case <-ticks:
+		case <-r.Context().Done():
+			return
+		}
+	}
+}
+
+// writeEvent sends one event. The protocol requires a prefix on every line.
+func writeEvent(w http.ResponseWriter, data string) error {
+	fmt.Fprintf(w, "data: %s\n\n", strings.ReplaceAll(data, "\n", "\ndata: "))
+	return http.NewResponseController(w).Flush()
+}
+
+func (d *demo) renderPage(w io.Writer) {
+	render(w, "play.html", map[string]any{"Scenarios": scenarios, "Items": items, "View": d.view()})
+}
+
+func render(w io.Writer, name string, data any) {
+	if err := templates.ExecuteTemplate(w, name, data); err != nil {
+		log.Printf("rendering %s: %v", name, err)
+	}
+}
