@@ -41,7 +41,7 @@ func (o *observation) column(s sample) (int, bool) {
 
 // gaugeSeries returns the peak of a gauge in each column.
 func (o *observation) gaugeSeries(gauge func(sample) float64) series {
-	values := make(series)
+	values := series{chartWidth - 1: gauge(o.current)}
 	for _, s := range o.samples {
 		if x, ok := o.column(s); ok {
 			values[x] = max(values[x], gauge(s))

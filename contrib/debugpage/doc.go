@@ -34,6 +34,7 @@
 //	title, at           Page.Title, and the current time in RFC 3339 format
 //	stuckAfterSeconds   Page.Stuck
 //	paused              list of paused queues
+//	stalled             list of queues whose ready items no worker is taking
 //	stuck               list of stuck items, oldest first
 //	failing             list of failing items, most failures first
 //	postponed           list of the other items that RetryAfter has delayed
@@ -44,7 +45,7 @@
 //	total      the number of elements before filtering
 //	matching   the number of elements that match the filter
 //	items      the first of the matching elements, up to the limit
-//	unlisted   the number of elements that a FIFO counts but cannot identify
+//	unlisted   the number of elements that a queue counts but cannot identify
 //
 // A queue has the gauges of [typedqueue.Stats] (ready, processing, scheduled,
 // delayed, failing, paused) and its counters (adds, deduplicated, rejected,
@@ -52,6 +53,7 @@
 // counter is an object with the fields total and perSecond. A queue also has:
 //
 //	name, shutDown      its name, and whether it has been shut down
+//	stalled             whether it is in the list of stalled queues
 //	stuck               whether an item is stuck; null if unknown
 //	postponing          whether attempts are returning RetryAfter
 //	oldestSeconds       Stats.LongestProcessing

@@ -94,7 +94,11 @@ func start(t *testing.T, f func(context.Context)) {
 }
 
 // startRunner processes q with two workers until the test ends.
-func startRunner(t *testing.T, q *typedqueue.RateLimitingQueue[string], process func(context.Context, string) error) {
+func startRunner(
+	t *testing.T,
+	q *typedqueue.RateLimitingQueue[string],
+	process func(context.Context, string) error,
+) {
 	runner := typedqueue.Runner[string]{
 		Queue:   q,
 		Workers: 2,

@@ -2,6 +2,7 @@ package debugpage
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ const (
 	minSampleInterval = sampleInterval / 2 // bounds memory under frequent requests
 	retention         = 5 * time.Minute    // how long samples are kept
 	rateWindow        = time.Minute        // the period that rates are averaged over
+	stallThreshold    = time.Minute        // how long ready items may go without a worker
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
@@ -112,6 +114,27 @@ func (o *observation) canDetectStuck(stuckAfter time.Duration) bool {
 		}
 	}
 	return false
+}
+
+// stalled reports whether items have been ready for stallThreshold without any
+// attempt being made, as happens when the workers have exited.
+func (o *observation) stalled() bool {
+	unattended := func(s sample) bool {
+		noAttempts := s.Processing == 0 && s.Completed == o.current.Completed
+		return noAttempts && s.Ready > 0 && !s.Paused
+	}
+	if !unattended(o.current) {
+		return false
+	}
+
+	since := o.current.at
+	for _, s := range slices.Backward(o.samples) {
+		if !unattended(s) {
+			break
+		}
+		since = s.at
+	}
+	return o.current.at.Sub(since) >= stallThreshold
 }
 
 // rate returns the increase of a counter per second.

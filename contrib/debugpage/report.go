@@ -14,6 +14,7 @@ type report struct {
 	At         time.Time    `json:"at"`
 	StuckAfter duration     `json:"stuckAfterSeconds"`
 	Paused     list[*queue] `json:"paused"`
+	Stalled    list[*queue] `json:"stalled"`
 	Stuck      list[item]   `json:"stuck"`
 	Failing    list[item]   `json:"failing"`
 	Postponed  list[item]   `json:"postponed"`
@@ -28,6 +29,7 @@ type queue struct {
 	Name       string `json:"name"`
 	ShutDown   bool   `json:"shutDown"`
 	Paused     bool   `json:"paused"`
+	Stalled    bool   `json:"stalled"`
 	Stuck      *bool  `json:"stuck"` // nil if unknown
 	Postponing bool   `json:"postponing"`
 
@@ -73,7 +75,7 @@ type contents struct {
 func (p *Page) report(params query) *report {
 	observations := p.observe()
 
-	var selected, paused []*queue
+	var selected, paused, stalled []*queue
 	for _, o := range observations {
 		if !params.selects(o.name) {
 			continue
@@ -82,6 +84,9 @@ func (p *Page) report(params query) *report {
 		selected = append(selected, q)
 		if q.Paused {
 			paused = append(paused, q)
+		}
+		if q.Stalled {
+			stalled = append(stalled, q)
 		}
 	}
 	slices.SortStableFunc(selected, mostUrgentFirst)
@@ -96,6 +101,7 @@ func (p *Page) report(params query) *report {
 		At:         time.Now().UTC(),
 		StuckAfter: duration(p.stuckAfter()),
 		Paused:     newList(params, paused, maxQueues),
+		Stalled:    newList(params, stalled, maxQueues),
 		Stuck:      noItems,
 		Failing:    noItems,
 		Postponed:  noItems,
@@ -152,6 +158,7 @@ func describe(o observation, stuckAfter time.Duration) *queue {
 		snapshot:    sync.OnceValue(func() snapshot { return o.source.snapshot(stuckAfter) }),
 	}
 
+	q.Stalled = !q.ShutDown && o.stalled()
 	if o.canDetectStuck(stuckAfter) {
 		stuck := now.LongestProcessing >= stuckAfter
 		q.Stuck = &stuck
@@ -187,13 +194,13 @@ const (
 	severityNone severity = iota
 	severityRetrying
 	severityStuck
-	severityPaused
+	severityHalted
 )
 
 func (q *queue) severity() severity {
 	switch {
-	case q.Paused:
-		return severityPaused
+	case q.Paused || q.Stalled:
+		return severityHalted
 	case q.IsStuck():
 		return severityStuck
 	case q.Failing > 0 || q.Postponing:

@@ -36,6 +36,35 @@ func TestPausedQueueIsReportedEvenWhenEmpty(t *testing.T) {
 	checkOmits(t, get(t, p, ""), "paused")
 }
 
+func TestQueueWithoutWorkersIsStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[int](t, p, "orders")
+		q.AddAll(1, 2)
+		start(t, p.Record)
+
+		time.Sleep(time.Minute - time.Second)
+		checkShows(t, get(t, p, ""), allClear)
+
+		time.Sleep(time.Second)
+		checkShows(t, get(t, p, ""), "1 queue is stalled", "orders (2 ready)")
+		checkOmits(t, get(t, p, ""), allClear)
+
+		q.Get()
+		q.Done(1)
+		checkShows(t, get(t, p, ""), allClear)
+	})
+}
+
+func TestQueueWithoutKeysIsReportedFromStats(t *testing.T) {
+	p := new(debugpage.Page)
+	spy := &spyFIFO{stats: typedqueue.Stats{Ready: 5, Processing: 1, LongestProcessing: time.Hour}}
+	spy.watch(t, p, "q")
+
+	checkShows(t, get(t, p, ""), "Stuck 1", "q stuck")
+	checkShows(t, get(t, p, "queue=q"), "5 not listed")
+}
+
 func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)

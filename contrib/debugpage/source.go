@@ -76,7 +76,7 @@ type fifoSource[K comparable] struct {
 	keys func() []K
 }
 
-func (q fifoSource[K]) snapshot(time.Duration) snapshot {
+func (q fifoSource[K]) snapshot(stuckAfter time.Duration) snapshot {
 	// The ready keys come first. The queue may change between these two calls,
 	// so the split is approximate.
 	keys := q.keys()
@@ -84,7 +84,7 @@ func (q fifoSource[K]) snapshot(time.Duration) snapshot {
 	numReady := min(stats.Ready, len(keys))
 	ready, waiting := keys[:numReady], keys[numReady:]
 
-	return snapshot{
+	s := snapshot{
 		processing: lazyItems{unlisted: stats.Processing},
 		ready:      readyItems(ready),
 		waiting: lazyItems{len: len(waiting), at: func(i int) item {
@@ -95,6 +95,13 @@ func (q fifoSource[K]) snapshot(time.Duration) snapshot {
 		// A FIFO delays a key only after a failure or a RetryAfter.
 		postponed: lazyItems{unlisted: max(0, stats.Delayed-stats.Failing)},
 	}
+
+	// An adapter for another kind of queue may report Stats but no keys.
+	s.ready.unlisted = stats.Ready - numReady
+	if stats.LongestProcessing >= stuckAfter {
+		s.stuck.unlisted = 1 // at least
+	}
+	return s
 }
 
 func readyItems[T comparable](ready []T) lazyItems {
@@ -103,7 +110,9 @@ func readyItems[T comparable](ready []T) lazyItems {
 	}}
 }
 
-func processingItems[T comparable](items []typedqueue.ProcessingItem[T], stuckAfter time.Duration) lazyItems {
+func processingItems[T comparable](
+	items []typedqueue.ProcessingItem[T], stuckAfter time.Duration,
+) lazyItems {
 	return lazyItems{len: len(items), at: func(i int) item {
 		p := items[i]
 		return item{

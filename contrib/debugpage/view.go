@@ -7,8 +7,8 @@ import "slices"
 // noValue is displayed in place of a value that does not apply.
 const noValue = "–"
 
-// HasProblems reports whether any selected queue is paused, or has stuck,
-// failing or postponed items.
+// HasProblems reports whether any selected queue is paused or stalled, or has
+// stuck, failing or postponed items.
 func (r *report) HasProblems() bool {
 	return slices.ContainsFunc(r.selected, func(q *queue) bool { return q.severity() != severityNone })
 }

@@ -185,7 +185,8 @@ func (d *demo) view() view {
 	}
 	for _, id := range workers {
 		item := d.sim.working[id]
-		v.Workers = append(v.Workers, workerView{ID: id, Item: item, Dirty: slices.Contains(v.Dirty, item)})
+		dirty := slices.Contains(v.Dirty, item)
+		v.Workers = append(v.Workers, workerView{ID: id, Item: item, Dirty: dirty})
 	}
 	return v
 }

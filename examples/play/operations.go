@@ -23,7 +23,8 @@ func add(item string) operation {
 		case s.queue.ShuttingDown():
 			s.logf("admitLocked", "Item %s is rejected because the queue has shut down.", item)
 		case statusOf(s.previous, item).inBackoff():
-			s.logf("addLocked", "Item %s is added during its backoff. The retry covers this change too.", item)
+			s.logf("addLocked",
+				"Item %s is added during its backoff. The retry covers this change too.", item)
 		default:
 			s.logAddition("addLocked", item, "added")
 		}
@@ -124,6 +125,7 @@ func drain(s *simulation) bool {
 		return true
 	}
 	slices.Sort(remaining)
-	s.logf("Drain", "Drain shuts the queue down and returns what remains: %s.", strings.Join(remaining, ", "))
+	s.logf("Drain", "Drain shuts the queue down and returns what remains: %s.",
+		strings.Join(remaining, ", "))
 	return true
 }

@@ -74,7 +74,8 @@ func TestDebugPageShowsProblemsAsTheyOccur(t *testing.T) {
 
 func TestDebugPageWorksWithoutJavaScript(t *testing.T) {
 	tab := newTab(t)
-	call(tab, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
+	call(tab, emulation.SetScriptExecutionDisabled,
+		emulation.SetScriptExecutionDisabledParams{Value: true})
 	q := openDebugPage(tab, "queue=orders&refresh=off")
 	checkValue(tab, `document.querySelectorAll("[http-equiv=refresh]").length`, 0)
 

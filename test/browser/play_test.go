@@ -17,7 +17,8 @@ func openPlay(t *testing.T) *tab {
 	tab := newTab(t)
 
 	binary := filepath.Join(t.TempDir(), "play")
-	build := exec.Command("go", "-C", "../../examples", "build", "-buildvcs=false", "-o", binary, "./play")
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", binary, "./play")
+	build.Dir = "../../examples"
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building play: %v\n%s", err, out)
 	}
@@ -35,7 +36,7 @@ func openPlay(t *testing.T) *tab {
 	}
 	tab.navigate(url)
 	tab.click("#pause")
-	tab.waitForText("#pause", "Resume")
+	tab.waitForText("#pause", "Play")
 	return tab
 }
 

@@ -49,7 +49,7 @@ func TestDebugPageScreenshots(t *testing.T) {
 	url := serve(t, recordShop(t, "", "queue=orders"))
 
 	tab.setColorScheme("light")
-	tab.resize(1150, 1000)
+	tab.resize(1150, 950)
 	tab.navigate(url)
 	saveImage(t, "contrib/debugpage/overview-light.png", tab.screenshot)
 

@@ -44,11 +44,11 @@ func recordShop(t *testing.T, queries ...string) recording {
 		}
 
 		orders := startQueue("orders", 4)
-		go produce(ctx, orders, "order", 110, 10*time.Second)
+		go produce(ctx, orders, "order", 11, time.Second)
 		orders.AddAfter("order/reminder", time.Hour)
 
 		mail := startQueue("mail", 2)
-		go produce(ctx, mail, "mail", 5, time.Second)
+		go produce(ctx, mail, "mail", 150, 30*time.Second)
 
 		search := startQueue("search index", 8)
 		go produce(ctx, search, "document", 1200, 70*time.Second)
@@ -61,6 +61,7 @@ func recordShop(t *testing.T, queries ...string) recording {
 		defer catalog.ShutDown()
 		must(t, debugpage.WatchFIFO(p, "catalog", catalog))
 
+		time.Sleep(50 * time.Millisecond) // keeps samples from coinciding with additions
 		go p.Record(ctx)
 		time.Sleep(5*time.Minute + 1250*time.Millisecond) // between two samples
 		catalog.Replace([]string{"sku/1", "sku/2", "sku/3"})
