@@ -28,5 +28,3 @@ require (
 replace example.com/typedqueue => ../
 
 replace example.com/typedqueue/contrib/debugpage => ../contrib/debugpage
-
-replace example.com/typedqueue/contrib/etcd => ../contrib/etcd
