@@ -1,0 +1,127 @@
+package typedqueue_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+// A backlog holds the unsent events of one device, oldest first.
+type backlog struct {
+	device string
+	events []string
+}
+
+// A sendFunc sends one event, or returns a Terminal error to skip it. After any
+// other error it is called again, so if a failed call may have reached the
+// device, events need an ID by which the device can recognize a repeat.
+type sendFunc func(ctx context.Context, device, event string) error
+
+// An eventSender sends all the events of each device in order, and never
+// repeats one that was sent successfully.
+type eventSender struct {
+	// queue holds pointers, so that a failed attempt requeues the backlog
+	// without the events that it has already sent.
+	queue *typedqueue.FIFO[string, *backlog]
+	send  sendFunc
+}
+
+func newEventSender(send sendFunc) *eventSender {
+	q := typedqueue.NewFIFO(func(b *backlog) string { return b.device })
+	q.Merge = func(older, newer *backlog) *backlog {
+		older.events = append(older.events, newer.events...)
+		return older
+	}
+	return &eventSender{queue: q, send: send}
+}
+
+// add enqueues an event. It may be called before or during run.
+func (s *eventSender) add(device, event string) {
+	s.queue.Add(&backlog{device: device, events: []string{event}})
+}
+
+// run sends events until the queue is shut down and empty, or ctx is done. It
+// returns an error if events remain in the queue.
+func (s *eventSender) run(ctx context.Context) error {
+	const numWorkers = 16
+
+	var workers sync.WaitGroup
+	for range numWorkers {
+		workers.Go(func() { s.consume(ctx) })
+	}
+	workers.Wait()
+
+	if n := s.queue.Len(); n > 0 {
+		return fmt.Errorf("%d devices have unsent events", n)
+	}
+	return nil
+}
+
+// consume is the loop of one worker.
+func (s *eventSender) consume(ctx context.Context) {
+	for ctx.Err() == nil {
+		err := s.queue.Pop(ctx, func(_ string, b *backlog, _ bool) error {
+			return s.flush(ctx, b)
+		})
+		if errors.Is(err, typedqueue.ErrShutDown) {
+			return
+		}
+		if err != nil && ctx.Err() == nil {
+			log.Print(err) // keep going: a later Pop retries the backlog
+		}
+	}
+}
+
+// flush sends and removes the events of b, up to the first that needs a retry.
+func (s *eventSender) flush(ctx context.Context, b *backlog) error {
+	for len(b.events) > 0 {
+		sendCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		err := s.send(sendCtx, b.device, b.events[0])
+		cancel()
+
+		var terminal *typedqueue.TerminalError
+		switch {
+		case errors.As(err, &terminal):
+			// Returning err would discard the later events too.
+			log.Printf("skipping %q for %s: %v", b.events[0], b.device, err)
+		case err != nil:
+			return fmt.Errorf("sending to %s: %w", b.device, err)
+		}
+		b.events = b.events[1:]
+	}
+	return nil
+}
+
+// This example sends every event of a device in order. After a failure, it
+// resumes with the event that failed.
+func Example_orderedEvents() {
+	var calls atomic.Int64
+	s := newEventSender(func(ctx context.Context, device, event string) error {
+		if calls.Add(1) == 2 { // simulate one failure
+			fmt.Println(device, "is busy")
+			return typedqueue.RetryAfter(10*time.Millisecond, nil)
+		}
+		fmt.Println(device, "received", event)
+		return nil
+	})
+
+	s.add("door", "unlock")
+	s.add("door", "open")
+	s.add("door", "close")
+	s.queue.ShutDown() // a service does this once its producers have stopped
+
+	if err := s.run(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// door received unlock
+	// door is busy
+	// door received open
+	// door received close
+}

@@ -1,0 +1,431 @@
+package typedqueue_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+func ExampleQueue() {
+	var q typedqueue.Queue[string]
+	q.AddAll("a", "b", "a") // duplicates collapse
+
+	item, _ := q.Get()
+	q.Add(item) // a is processing, so it is not ready again until Done
+	fmt.Println("before Done:", q.Snapshot().Ready)
+
+	q.Done(item)
+	fmt.Println("after Done:", q.Snapshot().Ready)
+	// Output:
+	// before Done: [b]
+	// after Done: [b a]
+}
+
+// Groups take turns, so Bob does not wait for Ann's backlog.
+func ExampleQueue_groups() {
+	var q typedqueue.Queue[string]
+	q.GroupBy = path.Dir
+	q.AddAll("ann/1", "ann/2", "ann/3", "bob/1", "bob/2")
+	q.ShutDown() // the loop ends once the queue is empty
+
+	for item := range q.Consume(context.Background()) {
+		fmt.Println(item)
+	}
+	// Output:
+	// ann/1
+	// bob/1
+	// ann/2
+	// bob/2
+	// ann/3
+}
+
+func ExampleQueue_Pause() {
+	var q typedqueue.Queue[string]
+	resume := q.Pause()
+	q.Add("a")
+	if _, ok := q.TryGet(); !ok {
+		fmt.Println("nothing while paused")
+	}
+
+	resume()
+	if item, ok := q.TryGet(); ok {
+		fmt.Println("got", item)
+		q.Done(item)
+	}
+	// Output:
+	// nothing while paused
+	// got a
+}
+
+// After Run has been canceled, Drain collects the unfinished items.
+func ExampleQueue_Drain() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+
+	var q typedqueue.RateLimitingQueue[string]
+	q.AddAll("a", "b")
+	r := typedqueue.Runner[string]{
+		Queue: &q,
+		Process: func(ctx context.Context, item string) error {
+			cancel() // simulate an interrupt
+			fmt.Println("processed", item)
+			return nil
+		},
+	}
+
+	fmt.Println("stopped:", r.Run(ctx))
+	fmt.Println("remaining:", q.Drain(ctx))
+	// Output:
+	// processed a
+	// stopped: context canceled
+	// remaining: [b]
+}
+
+// Cancel followed by Add retries an item without waiting for its backoff.
+func ExampleQueue_Cancel() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[string](time.Minute, time.Hour)
+	q.AddRateLimited("printer")
+
+	q.Add("printer")
+	fmt.Println("ready after Add:", q.Len())
+
+	q.Cancel("printer")
+	q.Add("printer")
+	fmt.Println("ready after Cancel and Add:", q.Len())
+	// Output:
+	// ready after Add: 0
+	// ready after Cancel and Add: 1
+}
+
+func ExampleDelayingQueue() {
+	var q typedqueue.DelayingQueue[string]
+	q.AddAfter("certificate", 24*time.Hour)
+	q.AddAfter("certificate", time.Millisecond) // the earlier time wins
+
+	item, _ := q.Get()
+	fmt.Println(item, "is due")
+	q.Done(item)
+	// Output:
+	// certificate is due
+}
+
+// This is a hand-written worker. Most programs use a Runner instead.
+func ExampleRateLimitingQueue() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[string](10*time.Millisecond, time.Minute)
+	upload := func(item string) error {
+		if q.NumRequeues(item) == 0 { // simulate one failure
+			return errors.New("connection refused")
+		}
+		return nil
+	}
+
+	ctx := context.Background()
+	var workers sync.WaitGroup
+	workers.Go(func() {
+		for item := range q.Consume(ctx) { // calls Get and Done
+			if err := upload(item); err != nil {
+				fmt.Println("will retry:", err)
+				q.AddRateLimited(item)
+				continue
+			}
+			fmt.Println("uploaded", item)
+			q.Forget(item)
+		}
+	})
+
+	q.Add("report")
+	q.Drain(ctx) // unlike ShutDown, waits for retries
+	workers.Wait()
+	// Output:
+	// will retry: connection refused
+	// uploaded report
+}
+
+func ExampleRunner() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.AddAll("ann", "bob", "ann")
+
+	r := typedqueue.Runner[string]{
+		Queue: &q,
+		Process: func(ctx context.Context, name string) error {
+			fmt.Println("updated", name)
+			return nil // an error would cause a retry
+		},
+		Workers:     4,
+		MaxAttempts: 5,
+		Timeout:     time.Minute,
+	}
+	if err := r.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Unordered output:
+	// updated ann
+	// updated bob
+}
+
+func ExampleIncompleteError() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.AddAll("ann@example.com", "bob")
+
+	r := typedqueue.Runner[string]{
+		Queue: &q,
+		Process: func(ctx context.Context, address string) error {
+			if !strings.Contains(address, "@") {
+				return typedqueue.Terminal(errors.New("invalid address"))
+			}
+			fmt.Println("invited", address)
+			return nil
+		},
+	}
+	err := r.RunUntilIdle(context.Background())
+
+	var incomplete *typedqueue.IncompleteError[string]
+	if errors.As(err, &incomplete) {
+		for _, f := range incomplete.Failed {
+			fmt.Printf("discarded %s: %v\n", f.Item, f.Err)
+		}
+		fmt.Println("remaining:", incomplete.Remaining)
+	}
+	// Output:
+	// invited ann@example.com
+	// discarded bob: invalid address
+	// remaining: []
+}
+
+func ExampleFIFO() {
+	type repo struct{ name, owner string }
+
+	q := typedqueue.NewFIFO(func(r repo) string { return r.name })
+	q.Add(repo{name: "api", owner: "ann"})
+	q.Add(repo{name: "web", owner: "bob"})
+	q.Add(repo{name: "api", owner: "eve"}) // replaces the first and keeps its position
+	q.ShutDown()                           // Pop still delivers what is pending
+
+	ctx := context.Background()
+	for ctx.Err() == nil {
+		err := q.Pop(ctx, func(name string, r repo, _ bool) error {
+			fmt.Println(name, r.owner)
+			return nil
+		})
+		if errors.Is(err, typedqueue.ErrShutDown) {
+			break
+		}
+		if err != nil {
+			log.Print(err) // keep going: a later Pop retries the object
+		}
+	}
+	// Output:
+	// api eve
+	// web bob
+}
+
+func ExampleDeltaFIFO() {
+	type repo struct{ name, owner string }
+
+	q := typedqueue.NewDeltaFIFO(func(r repo) string { return r.name })
+	q.Add(repo{name: "api", owner: "ann"})
+	q.Update(repo{name: "api", owner: "bob"})
+	q.Delete(repo{name: "api", owner: "bob"})
+	q.ShutDown() // Pop still delivers what is pending
+
+	ctx := context.Background()
+	for ctx.Err() == nil {
+		err := q.Pop(ctx, func(name string, deltas typedqueue.Deltas[repo], _ bool) error {
+			for _, d := range deltas {
+				fmt.Println(name, d.Type, d.Object.owner)
+			}
+			return nil
+		})
+		if errors.Is(err, typedqueue.ErrShutDown) {
+			break
+		}
+		if err != nil {
+			log.Print(err) // keep going: a later Pop retries all of the deltas
+		}
+	}
+	// Output:
+	// api Added ann
+	// api Updated bob
+	// api Deleted bob
+}
+
+func ExampleStore() {
+	type repo struct{ name, owner string }
+
+	repos := typedqueue.NewStore(func(r repo) string { return r.name })
+	repos.Add(repo{name: "api", owner: "ann"})
+	repos.Update(repo{name: "api", owner: "bob"})
+
+	if r, ok := repos.Get("api"); ok {
+		fmt.Println(r.owner)
+	}
+	// Output:
+	// bob
+}
+
+func ExampleIndex() {
+	type repo struct{ name, owner string }
+
+	repos := typedqueue.NewStore(func(r repo) string { return r.name })
+	byOwner := typedqueue.NewIndex(repos, func(r repo) []string { return []string{r.owner} })
+	repos.Add(repo{name: "api", owner: "ann"})
+	repos.Add(repo{name: "web", owner: "ann"})
+	repos.Update(repo{name: "api", owner: "bob"})
+
+	fmt.Println("ann:", byOwner.Keys("ann"))
+	fmt.Println("bob:", byOwner.Keys("bob"))
+	// Output:
+	// ann: [web]
+	// bob: [api]
+}
+
+// An Informer feeds a queue with every key of its initial list, and from then
+// on with the keys that change.
+func ExampleInformer() {
+	type repo struct{ name, owner string }
+	list := func(context.Context) ([]repo, error) {
+		return []repo{{name: "api", owner: "ann"}, {name: "web", owner: "bob"}}, nil
+	}
+
+	repos := typedqueue.NewInformer(func(r repo) string { return r.name }, typedqueue.ListSource(list))
+	repos.Interval = time.Minute
+	repos.Equal = func(old, new repo) bool { return old == new }
+
+	var q typedqueue.RateLimitingQueue[string]
+	repos.Feed(&q)
+
+	runner := typedqueue.Runner[string]{
+		Queue:     &q,
+		Informers: []typedqueue.Runnable{repos},
+		Process: func(ctx context.Context, name string) error {
+			if r, ok := repos.Store().Get(name); ok {
+				fmt.Println(name, "belongs to", r.owner)
+			} else {
+				fmt.Println(name, "was deleted")
+			}
+			return nil
+		},
+	}
+
+	// To keep following changes, call Run instead.
+	if err := runner.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// api belongs to ann
+	// web belongs to bob
+}
+
+// A change to a repository enqueues its owner.
+func ExampleFeedFunc() {
+	type repo struct{ name, owner string }
+	list := func(context.Context) ([]repo, error) {
+		return []repo{{name: "api", owner: "ann"}, {name: "web", owner: "ann"}}, nil
+	}
+
+	repos := typedqueue.NewInformer(func(r repo) string { return r.name }, typedqueue.ListSource(list))
+	repos.Interval = time.Minute
+	repos.Equal = func(old, new repo) bool { return old == new }
+	byOwner := typedqueue.NewIndex(repos.Store(), func(r repo) []string { return []string{r.owner} })
+
+	var owners typedqueue.RateLimitingQueue[string]
+	typedqueue.FeedFunc(repos, &owners, func(_ string, r repo) []string { return []string{r.owner} })
+
+	runner := typedqueue.Runner[string]{
+		Queue:     &owners,
+		Informers: []typedqueue.Runnable{repos},
+		Process: func(ctx context.Context, owner string) error {
+			fmt.Println(owner, "has", len(byOwner.Keys(owner)), "repositories")
+			return nil
+		},
+	}
+
+	// To keep following changes, call Run instead.
+	if err := runner.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// ann has 2 repositories
+}
+
+// This Source lists once and then watches a channel.
+func ExampleSource() {
+	type repo struct{ name, owner string }
+
+	updates := make(chan repo, 1)
+	source := func(ctx context.Context, sink typedqueue.Sink[repo]) error {
+		sink.Replace([]repo{{name: "api", owner: "ann"}})
+		for {
+			select {
+			case r, ok := <-updates:
+				if !ok {
+					return errors.New("watch ended") // the Informer will list again
+				}
+				sink.Update(r)
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+
+	repos := typedqueue.NewInformer(func(r repo) string { return r.name }, source)
+	repos.AddHandler(typedqueue.Handler[string, repo]{
+		OnAdd: func(name string, r repo, _ bool) {
+			fmt.Println(name, "belongs to", r.owner)
+			updates <- repo{name: name, owner: "bob"} // simulate a remote change
+		},
+		OnUpdate: func(name string, old, new repo) {
+			fmt.Println(name, "moved from", old.owner, "to", new.owner)
+			cancel() // end the example
+		},
+	})
+	if err := repos.Run(ctx); ctx.Err() == nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// api belongs to ann
+	// api moved from ann to bob
+}
+
+func ExampleHeap() {
+	distances := typedqueue.NewHeap[string](cmp.Compare[int])
+	distances.Set("Lyon", 460)
+	distances.Set("Lille", 220)
+	distances.Set("Nantes", 510)
+
+	distances.Set("Nantes", 380) // updates the existing entry
+	distances.Delete("Lille")
+
+	for distances.Len() > 0 {
+		city, km, _ := distances.Pop()
+		fmt.Println(city, km)
+	}
+	// Output:
+	// Nantes 380
+	// Lyon 460
+}
+
+func ExampleSet() {
+	seen := typedqueue.SetOf("b", "c")
+	fmt.Println("a is new:", seen.Insert("a"))
+	fmt.Println("b is new:", seen.Insert("b"))
+	fmt.Println(slices.Sorted(seen.All()))
+	// Output:
+	// a is new: true
+	// b is new: false
+	// [a b c]
+}
