@@ -1,102 +1,169 @@
-// Command foreach runs a command for each file below a directory, and again for each file that changes.
+// Foreach runs a command for each file under a directory, and again whenever a
+// file changes.
 //
-// It is a controller: files.go finds out which files have changed, and a queue calls runner.run for each of them.
+// Usage:
+//
+//	foreach [flags] DIR COMMAND [ARG...]
+//
+// It is also a tutorial for [typedqueue.Runner]. This file sets up a Runner and
+// uses it for a finite job, and watch.go turns the same Runner into a service.
+// The remaining files deal with the operating system.
 package main
 
 import (
-	"cmp"
 	"context"
-	"flag"
-	"fmt"
+	"errors"
+	"io/fs"
 	"log"
-	"maps"
+	"log/slog"
 	"net/http"
 	"os"
-	"os/exec"
-	"os/signal"
-	"path/filepath"
-	"runtime"
-	"slices"
-	"strings"
-	"syscall"
-	"time"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/debugpage"
 )
 
+// A job is one invocation of foreach.
+type job struct {
+	config
+
+	// queue holds the paths of the files to process. Its zero value is ready to
+	// use, and retries failures with exponential backoff.
+	queue typedqueue.RateLimitingQueue[string]
+
+	tree     *tree
+	command  *command
+	progress *progress
+	stopping func() bool // reports whether the job has been interrupted
+}
+
 func main() {
-	once := flag.Bool("once", false, "run COMMAND for each file and exit; the exit code is 1 if any has failed")
-	match := flag.String("match", "*", "only files whose names match this `pattern`, such as '*.go'")
-	hidden := flag.Bool("hidden", false, "include files and directories whose names begin with a dot")
-	workers := flag.Int("workers", runtime.NumCPU(), "how many commands run at once")
-	attempts := flag.Int("attempts", 0, "give up on a file after this many failures in a row (default 1 with -once, else never)")
-	every := flag.Duration("every", 0, "run COMMAND for the same file at most once in this time, such as 10s")
-	addr := flag.String("http", "", "show the queue on a web page at this `address`, such as localhost:8080")
-	flag.Usage = func() {
-		fmt.Fprint(flag.CommandLine.Output(), `usage: foreach [flags] DIR COMMAND [ARG...]
-
-Runs COMMAND for each file below DIR, and again for each file that changes. {} in an ARG stands for the
-file. Without {}, the file is the last argument. In a script, it is "$0": foreach . sh -c 'wc -l <"$0"'
-
-`)
-		flag.PrintDefaults()
-	}
-	flag.Parse()
-	if flag.NArg() < 2 || *workers < 1 {
-		flag.Usage()
-		os.Exit(2)
-	}
-	ctx, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	killed, kill := context.WithCancel(context.Background())
-	files := &tree{top: filepath.Clean(flag.Arg(0)), match: *match, hidden: *hidden, polls: *once, unread: map[string]bool{}}
-	r := &runner{command: flag.Args()[1:], killed: killed, began: time.Now(), failed: map[string]bool{}}
-	if !strings.Contains(strings.Join(r.command[1:], " "), "{}") {
-		r.command = append(r.command, "{}")
-	}
-	if info, err := os.Stderr.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-		clearLine = "\r\033[K"
-	}
 	log.SetFlags(0)
-	log.SetPrefix(clearLine + "foreach: ")
-	_, noDir := os.ReadDir(files.top)
-	_, noCommand := exec.LookPath(r.command[0])
-	_, noPattern := filepath.Match(*match, "")
-	if err := cmp.Or(noDir, noCommand, noPattern); err != nil {
-		log.Fatal(err)
+	log.SetPrefix("foreach: ")
+	if ok := run(parseFlags()); !ok {
+		os.Exit(1)
+	}
+}
+
+// run runs the job that cfg describes and reports whether every file succeeded.
+func run(cfg config) bool {
+	ctx, abortCtx, abort := handleSignals(cfg.grace)
+	console := newConsole(abort)
+	log.SetOutput(console.stderr)
+
+	j := &job{
+		config:   cfg,
+		tree:     newTree(cfg),
+		command:  newCommand(abortCtx, cfg, console),
+		progress: newProgress(cfg, console),
+		stopping: func() bool { return ctx.Err() != nil },
+	}
+	j.queue.RetryOnAdd = true // a file that changes need not wait for its backoff
+	if j.httpAddr != "" {
+		j.startDebugPage(ctx)
 	}
 
-	r.queue.Grace = 10 * time.Second
-	r.queue.MinInterval = *every
-	r.queue.MaxAttempts = *attempts
-	r.queue.RetryOnAdd = true                               // a file that changes need not wait for its retry
-	r.queue.OnFailure = func(typedqueue.Failure[string]) {} // execute prints them
-	context.AfterFunc(ctx, func() {
-		time.AfterFunc(200*time.Millisecond, func() { log.Println("waiting up to", r.queue.Grace, "for commands; interrupt again to kill them") })
-		again, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-		context.AfterFunc(again, kill) // do not wait for Grace
-	})
-	if *addr != "" {
-		p := &page.Page{Title: "foreach"}
-		page.Watch(p, "files", &r.queue.Queue)
-		go p.Record(ctx)
-		go func() { log.Println(http.ListenAndServe(*addr, p)) }() // not Fatal, which would abandon running commands
+	runFiles := j.watch
+	if j.once {
+		runFiles = j.runOnce
 	}
-	work := r.runAndWatch
-	if *once {
-		work, r.queue.MaxAttempts = r.runOnce, max(1, *attempts)
+	stopProgress := j.progress.start(j.queue.Stats)
+	remaining, err := runFiles(ctx)
+	stopProgress()
+	if err != nil {
+		log.Print(err)
+		return false
 	}
 
-	go r.report(*once)
-	left := work(ctx, *workers, files)
-	r.mu.Lock() // so that report prints nothing more
-	notDone := slices.AppendSeq(left, maps.Keys(r.failed))
-	slices.Sort(notDone)
-	for _, path := range slices.Compact(notDone) {
-		log.Printf("not done: %q", path)
+	allDone := j.progress.finish(remaining)
+	return allDone && j.tree.unreadable.Len() == 0
+}
+
+// newRunner returns a Runner that calls j.process for each path in the queue.
+func (j *job) newRunner() *typedqueue.Runner[string] {
+	return &typedqueue.Runner[string]{
+		// Only these two fields are required.
+		Queue:   &j.queue,
+		Process: j.process,
+
+		// Workers process different files in parallel. No file is ever
+		// processed by two of them at once.
+		Workers: j.workers,
+
+		// If Process returns an error, the file is retried, and after
+		// MaxAttempts it is discarded. It occupies no worker between attempts.
+		MaxAttempts: j.attempts,
+		OnFailure:   j.onFailure,
+
+		// The context passed to Process is canceled once the attempt has run
+		// for Timeout, or GracePeriod after the user has pressed Ctrl-C.
+		Timeout:     j.timeout,
+		GracePeriod: j.grace,
+
+		// A server would leave Logger unset and have its failures logged. A
+		// command-line tool words its own messages.
+		Logger: slog.New(slog.DiscardHandler),
 	}
-	if *once || r.done+len(notDone) > 0 {
-		log.Println(r.status(len(left)))
+}
+
+// runOnce processes every file, or as many as it can before ctx is done. It
+// returns the files that have neither succeeded nor been discarded.
+func (j *job) runOnce(ctx context.Context) (remaining []string, err error) {
+	files, err := j.tree.list(ctx, nil)
+	if err != nil {
+		return nil, err
 	}
-	os.Exit(min(1, len(notDone)+len(files.unread)))
+	for _, f := range files {
+		j.queue.Add(f.path)
+	}
+
+	// RunUntilIdle waits for retries too, and returns nil only if everything
+	// succeeded. An attempt that is cut short by ctx does not count as a
+	// failure: its file is among the remaining ones.
+	err = j.newRunner().RunUntilIdle(ctx)
+	if incomplete, ok := errors.AsType[*typedqueue.IncompleteError[string]](err); ok {
+		return incomplete.Remaining, nil
+	}
+	return nil, err
+}
+
+// process makes one attempt on a file.
+func (j *job) process(ctx context.Context, path string) error {
+	// An item only names the work, and the world may have changed while it was
+	// queued. A file that has been deleted needs no retry, so return nil.
+	if _, err := readVersion(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err := j.command.run(ctx, path); err != nil {
+		// A Runner that is stopping requeues the file without calling OnFailure.
+		if j.stopping() && err != errTimedOut {
+			log.Printf("%q: %v", path, err)
+		}
+		return err
+	}
+	j.progress.markDone(path)
+	return nil
+}
+
+// onFailure reports a failed attempt and what the Runner is doing about it.
+func (j *job) onFailure(f typedqueue.Failure[string]) {
+	if f.Discarded {
+		j.progress.markFailed(f.Item)
+		log.Printf("%q: %v", f.Item, f.Err)
+		return
+	}
+	log.Printf("%q: %v; retrying in %v", f.Item, f.Err, f.RetryIn.Round(displayPrecision))
+}
+
+// startDebugPage starts serving a web page that shows the queue. If that fails,
+// the job continues without it.
+func (j *job) startDebugPage(ctx context.Context) {
+	page := &debugpage.Page{Title: "foreach"}
+	if err := debugpage.Watch(page, "files", &j.queue.Queue); err != nil {
+		log.Print(err)
+		return
+	}
+	go page.Record(ctx)
+	go func() { log.Print(http.ListenAndServe(j.httpAddr, page)) }()
 }

@@ -1,0 +1,72 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+func TestNotificationEndsWatchBeforeNextPoll(t *testing.T) {
+	p := newProgram(t, "dir/a")
+	tree := newTree(config{dir: p.cmd.Dir, match: "*"})
+	tree.pollInterval = time.Hour
+	store := typedqueue.NewStore(func(f file) string { return f.path })
+
+	result := make(chan error, 1)
+	go func() { result <- tree.listAndWatch(t.Context(), store) }()
+	p.waitFor("the list", func() bool { return store.Len() == 1 })
+
+	p.write("dir/b", "b")
+	p.waitFor("listAndWatch to return", func() bool { return len(result) == 1 })
+	must(t, <-result)
+}
+
+func TestListAllocatesLinearly(t *testing.T) {
+	for name, subdir := range map[string]string{"wide": ".", "deep": "d"} {
+		t.Run(name, func(t *testing.T) {
+			small := allocsPerListedFile(t, 40, subdir)
+			large := allocsPerListedFile(t, 360, subdir)
+			if large > 2*small {
+				t.Errorf("allocations per file = %.1f in a large tree, want about %.1f", large, small)
+			}
+		})
+	}
+}
+
+// allocsPerListedFile lists n files, each in subdir relative to the one before.
+func allocsPerListedFile(t *testing.T, n int, subdir string) float64 {
+	t.Helper()
+	dir := t.TempDir()
+	tree := newTree(config{dir: dir, match: "*"})
+	for i := range n {
+		dir = filepath.Join(dir, subdir)
+		must(t, os.MkdirAll(dir, 0o777))
+		writeLine(t, filepath.Join(dir, fmt.Sprint(i)), "")
+	}
+
+	allocs := testing.AllocsPerRun(1, func() {
+		if files, err := tree.list(t.Context(), nil); len(files) != n || err != nil {
+			t.Errorf("list() = %d files, %v; want %d, nil", len(files), err, n)
+		}
+	})
+	return allocs / float64(n)
+}
+
+func TestChecksumOfHugeFileCanBeCanceled(t *testing.T) {
+	sparse := openFile(t, filepath.Join(t.TempDir(), "sparse"), os.O_WRONLY|os.O_CREATE)
+	must(t, sparse.Truncate(64<<30))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if _, err := readChecksum(ctx, sparse.Name()); !errors.Is(err, context.Canceled) {
+		t.Errorf("readChecksum() error = %v, want %v", err, context.Canceled)
+	}
+}

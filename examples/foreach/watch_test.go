@@ -1,0 +1,265 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestWatchNoticesEveryKindOfChange(t *testing.T) {
+	t.Parallel()
+	// Each script gives dir/a the content of .other/a, which has the same size
+	// and modification time.
+	scripts := map[string]string{
+		"write in place":          "cat .other/a >dir/a",
+		"restore mtime":           "cat .other/a >dir/a; touch -r .other/a dir/a",
+		"copy preserving mtime":   "cp -p .other/a dir/a",
+		"rename over":             "mv .other/a dir/a",
+		"delete and recreate":     "rm dir/a; cp -p .other/a dir/a",
+		"move directory in":       "mv dir .old; mv .other dir",
+		"write through hard link": "cp -p .other/a .other/link",
+	}
+	for name, script := range scripts {
+		t.Run(name, func(t *testing.T) {
+			p := newProgram(t)
+			p.write("dir/a", "old")
+			p.write(".other/a", "new")
+			p.shell("ln dir/a .other/link; touch -t 202001010000 dir/a .other/a")
+			p.watch(".", "cat")
+			p.waitForLog("1 done")
+
+			p.shell(script)
+			p.waitForWord("new")
+
+			p.write("dir/a", "newer")
+			p.waitForWord("newer")
+		})
+	}
+}
+
+func TestWatchCoversNewDirectories(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch(".", "cat")
+	p.waitForOutput("a")
+	p.write("b/c/d", "created")
+	p.waitForOutput("a", "created")
+	p.write("b/c/d", "changed")
+	p.waitForOutput("a", "created", "changed")
+}
+
+func TestWatchSurvivesRemovalOfRoot(t *testing.T) {
+	p := newProgram(t, "root/a")
+	p.watch("root", "cat")
+	p.waitForLog("1 done")
+
+	p.shell("rm -r root")
+	time.Sleep(3 * relistDelay) // give foreach a chance to find it missing
+	p.write("root/b", "b")
+	p.waitForOutput("root/a", "b")
+}
+
+func TestWatchIgnoresUnchangedContentAndNonFiles(t *testing.T) {
+	p := newProgram(t, "a", "b", "c")
+	p.watch("-workers=1", ".", "cat")
+	p.waitForLog("3 done")
+
+	p.shell("touch a; rm b c; ln -s a b")
+	p.write("last", "last")
+	p.waitForOutput("a", "b", "c", "last")
+}
+
+func TestIdleWatchExitsSuccessfully(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch(".", "cat")
+	p.waitForLog("1 done, 0 failed, 0 remaining")
+	p.signal(os.Interrupt)
+	p.waitForExit(0)
+}
+
+// slowWriteDebounce is the debounce period for tests that use writeSlowly.
+const slowWriteDebounce = time.Second
+
+// writeSlowly appends to a file for longer than slowWriteDebounce, ending with
+// the line "complete". It calls started after the first write. It skips the
+// test if the machine stalls for so long that the file looks finished.
+func writeSlowly(t *testing.T, path string, started func()) {
+	t.Helper()
+	const chunks = 30
+	f := openFile(t, path, os.O_WRONLY|os.O_CREATE|os.O_APPEND)
+
+	previous := time.Now()
+	write := func(line string) {
+		start := time.Now()
+		_, err := fmt.Fprintln(f, line)
+		must(t, err)
+		if gap := time.Since(previous); gap >= slowWriteDebounce {
+			t.Skipf("the writer was stalled for %v", gap)
+		}
+		previous = start
+	}
+
+	write("partial")
+	started()
+	for range chunks {
+		time.Sleep(slowWriteDebounce / 20)
+		write("partial")
+	}
+	write("complete")
+}
+
+func TestWatchWaitsForWriterToFinish(t *testing.T) {
+	t.Parallel()
+	debounce := "-debounce=" + slowWriteDebounce.String()
+
+	t.Run("writing at startup", func(t *testing.T) {
+		p := newProgram(t)
+		writeSlowly(t, p.path("a"), func() { p.start(debounce, ".", "tail", "-n1") })
+		p.waitForOutput("complete")
+	})
+
+	t.Run("saved as by an editor", func(t *testing.T) {
+		p := newProgram(t, "a")
+		p.start(debounce, ".", "tail", "-n1")
+		p.waitForLog("1 done")
+
+		p.shell("mv a .backup")
+		writeSlowly(t, p.path("a"), func() {})
+		p.waitForOutput("a", "complete")
+	})
+
+	t.Run("writing resumes while queued", func(t *testing.T) {
+		p := newProgram(t, "a", "b")
+		p.start(debounce, "-workers=1", ".", "sh", "-c", `tail -n1 "$0"; `+awaitRelease)
+		p.waitFor("the first command", func() bool { return len(p.words()) > 0 })
+		running, queued := "a", "b"
+		if p.words()[0] == "b" {
+			running, queued = "b", "a"
+		}
+
+		writeSlowly(t, p.path(queued), p.release)
+		p.waitForOutput(running, "complete")
+	})
+}
+
+func TestChangeDuringCommandCausesAnotherRunAfterward(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-workers=3", ".", "sh", "-c", `cat "$0"; touch "$SCRATCH/$(cat "$0")"; `+awaitRelease)
+	p.waitForScratch("a")
+
+	p.write("a", "changed")
+	p.write("b", "b")
+	p.waitForScratch("b")
+	if p.hasScratch("changed") {
+		t.Error("two commands ran at once for the same file")
+	}
+
+	p.release()
+	p.waitForOutput("a", "b", "changed")
+}
+
+func TestChangeRevertedDuringCommandCausesAnotherRun(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-workers=1", ".", "sh", "-c", `cat "$0"; `+awaitRelease)
+	p.waitForOutput("a")
+
+	p.write("a", "temporary")
+	p.write("a", "a")
+	p.release()
+	p.waitForOutput("a", "a")
+}
+
+func TestCommandThatRewritesItsFileSettles(t *testing.T) {
+	t.Parallel()
+	for _, ending := range []string{"true", "false"} {
+		t.Run(ending, func(t *testing.T) {
+			p := newProgram(t, "a")
+			script := `cat "$0"; echo formatted >"$0"; ` + ending
+			p.watch("-workers=2", "-attempts=1", ".", "sh", "-c", script)
+			p.waitForOutput("a", "formatted")
+
+			// This takes long enough for a third run on the first file to show.
+			p.write("b", "b")
+			p.waitForOutput("a", "formatted", "b", "formatted")
+
+			// The command has seen this content before, but has since undone it.
+			p.write("a", "a")
+			p.waitForOutput("a", "formatted", "b", "formatted", "a", "formatted")
+		})
+	}
+}
+
+func TestWatchRetriesUnchangedFile(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-attempts=2", ".", "sh", "-c", `cat "$0"; false`)
+	p.waitForLog("0 done, 1 failed, 0 remaining")
+	p.checkOutput("a", "a")
+	p.signal(os.Interrupt)
+	p.waitForExit(1)
+}
+
+func TestFixedFileNoLongerCountsAsFailed(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-attempts=1", ".", "grep", "fixed")
+	p.waitForLog("0 done, 1 failed")
+	p.write("a", "fixed")
+	p.waitForLog("1 done, 0 failed")
+}
+
+func TestChangeOvertakesInitialFiles(t *testing.T) {
+	const initial = 500
+	p := newProgram(t)
+	for i := range initial {
+		writeLine(t, p.path(fmt.Sprint(i)), "old")
+	}
+	p.watch("-workers=1", "-grace=1h", ".", "sh", "-c", `cat "$0"; sleep 0.1`)
+	p.waitForWord("old")
+
+	p.write("new", "new")
+	p.waitForWord("new")
+	p.signal(os.Interrupt)
+	p.waitForExit(1)
+
+	if got, want := strings.Count(p.stderr(), "remaining:"), initial+1-len(p.words()); got != want {
+		t.Errorf("%d files are listed as remaining, want %d", got, want)
+	}
+}
+
+func TestGrowingFileRunsWithoutDebounceAndDelaysNoOther(t *testing.T) {
+	p := newProgram(t, "a", "log")
+	writer := exec.Command("sh", "-c", "while echo more; do sleep 0.01; done >>log")
+	writer.Dir = p.cmd.Dir
+	must(t, writer.Start())
+	defer writer.Wait()
+	defer writer.Process.Kill()
+
+	p.start("-debounce=0", "-workers=1", ".", "head", "-n1")
+	p.waitForWord("log")
+	p.write("a", "changed")
+	p.waitForWord("changed")
+}
+
+func TestEveryDelaysOnlyRepeatedRuns(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-every=1h", "-workers=1", ".", "cat")
+	p.waitForOutput("a")
+
+	p.write("a", "changed")
+	p.write("b", "b")
+	p.waitForOutput("a", "b")
+	p.signal(os.Interrupt)
+	p.waitForExit(1)
+	p.checkLog(`remaining: "./a"`)
+}
+
+func TestDelayedRunHappensAfterEveryInterval(t *testing.T) {
+	p := newProgram(t, "a")
+	p.watch("-every=500ms", ".", "cat")
+	p.waitForOutput("a")
+	p.write("a", "changed")
+	p.waitForOutput("a", "changed")
+}
