@@ -18,8 +18,8 @@ func checkContext(ctx context.Context) {
 	}
 }
 
-// checkedKey returns keyFunc(obj), and panics if that is not a valid key.
-func checkedKey[K comparable, V any](keyFunc func(V) K, obj V) K {
+// keyOf returns keyFunc(obj), and panics if that is not a valid key.
+func keyOf[K comparable, V any](keyFunc func(V) K, obj V) K {
 	if keyFunc == nil {
 		panic("typedqueue: no key function; use NewFIFO, NewDeltaFIFO or NewStore")
 	}

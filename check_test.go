@@ -62,7 +62,9 @@ func TestNilContextPanicsAndLeavesQueueUnchanged(t *testing.T) {
 	checkPanics(t, "nil context", func() { q.Drain(ctx) })
 	checkPanics(t, "nil context", func() { q.WaitIdle(ctx) })
 
-	checkEqual(t, "ShuttingDown", q.ShuttingDown(), false)
+	if q.ShuttingDown() {
+		t.Error("ShuttingDown = true, want false")
+	}
 	checkDeliveryOrder(t, &q, "a")
 }
 
@@ -192,7 +194,9 @@ func TestInformerPanicsOnNilArgument(t *testing.T) {
 	checkPanics(t, "nil queue", func() { inf.Feed(nil) })
 	checkPanics(t, "nil informer", func() { FeedFunc(nil, &q, noItems) })
 	checkPanics(t, "nil function", func() { FeedFunc(inf, &q, nil) })
-	checkEqual(t, "Paused", q.Stats().Paused, false)
+	if q.Stats().Paused {
+		t.Error("Paused = true, want false")
+	}
 }
 
 func TestZeroValuePanicsWithNameOfConstructor(t *testing.T) {

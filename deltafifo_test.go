@@ -77,7 +77,9 @@ func TestDeltaFIFOAccumulatesChangesUntilPop(t *testing.T) {
 	want := revisionDeltas{added(a1), added(a1), updated(a2), updated(a2), deleted(a3)}
 	got, ok := q.Get("a")
 	checkEqual(t, "deltas from Get", got, want)
-	checkEqual(t, "ok from Get", ok, true)
+	if !ok {
+		t.Error("ok from Get = false, want true")
+	}
 	checkPops(t, q, want)
 
 	if got, ok := q.Get("a"); got != nil || ok {
@@ -442,7 +444,9 @@ func TestDeltaFIFOHasSyncedIsTrueAfterOtherFirstWrite(t *testing.T) {
 func TestDeltaFIFOHasSyncedIgnoresResync(t *testing.T) {
 	q := newDeltaFIFOKnowing(a1, b1)
 	q.Resync()
-	checkEqual(t, "HasSynced()", q.HasSynced(), false)
+	if q.HasSynced() {
+		t.Error("HasSynced() = true, want false")
+	}
 
 	// The attempt on a predates the list, so it does not count.
 	writeDuringAttempt(q, func() { q.Replace([]revision{a2}) }, returning(nil))

@@ -65,8 +65,8 @@ func (e *RetryAfterError) Unwrap() error { return e.Err }
 
 // RequeueAfter reports success and asks a [Runner] to add the item again after
 // d, or immediately if d is not positive. Use it for periodic work. The request
-// is dropped if the item becomes ready sooner, and RunUntilIdle, WaitIdle and
-// Drain do not wait for d to elapse.
+// is dropped if the item was added during the attempt or becomes ready sooner.
+// RunUntilIdle, WaitIdle and Drain do not wait for d to elapse.
 //
 // RequeueAfter returns a [*RequeueAfterError].
 func RequeueAfter(d time.Duration) error {
@@ -86,7 +86,7 @@ func (e *RequeueAfterError) Error() string {
 
 // ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
 // Items that are absent or map to nil have succeeded, so a nil or empty
-// ItemErrors means success.
+// ItemErrors means success, even if it is wrapped.
 //
 // An ItemErrors may be wrapped, or joined with errors that apply to the whole
 // batch. Markers belong on its values: [Terminal] or [RetryAfter] around an
@@ -206,6 +206,7 @@ var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
 func catchGoexit(f, cleanup func()) {
 	returned := false
 	defer func() {
+		// Recovering is the only way to tell a panic from Goexit.
 		if v := recover(); v != nil {
 			panic(v)
 		}

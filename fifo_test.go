@@ -59,7 +59,9 @@ func TestFIFOEnqueuesReturningKeyAtTail(t *testing.T) {
 func TestFIFOAddIfNotPresentKeepsPendingObject(t *testing.T) {
 	q := NewFIFO(revisionKey)
 	q.AddIfNotPresent(a1)
-	checkEqual(t, "HasSynced()", q.HasSynced(), true)
+	if !q.HasSynced() {
+		t.Error("HasSynced() = false, want true")
+	}
 	q.Add(b1)
 	q.Delete(b1)
 

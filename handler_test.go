@@ -165,7 +165,9 @@ func TestLateHandlersSeeStoreThenLaterChanges(t *testing.T) {
 		inf.Feed(&q)
 
 		advanceTime(time.Minute)
-		checkEqual(t, "Paused before replay to queue", q.Stats().Paused, true)
+		if !q.Stats().Paused {
+			t.Error("Paused before replay to queue = false, want true")
+		}
 
 		inf.WaitSynced(t.Context())
 		first.check(t, onInitialAdd(a2))
@@ -356,7 +358,9 @@ func TestFeedHoldsItemsOfShutDownQueueUntilSync(t *testing.T) {
 		checkEqual(t, "time of delivery", elapsed(), time.Hour)
 
 		_, shutDown := q.Get()
-		checkEqual(t, "shutdown reported by second Get", shutDown, true)
+		if !shutDown {
+			t.Error("shutdown reported by second Get = false, want true")
+		}
 	})
 }
 

@@ -32,7 +32,9 @@ func TestHeapIsInitiallyEmpty(t *testing.T) {
 	if value, ok := h.Get("a"); ok {
 		t.Errorf("Get(a) = %d, true, want no entry", value)
 	}
-	checkEqual(t, "Delete(a)", h.Delete("a"), false)
+	if h.Delete("a") {
+		t.Error("Delete(a) = true, want false")
+	}
 	checkEqual(t, "Len()", h.Len(), 0)
 }
 

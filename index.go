@@ -101,6 +101,8 @@ func (x *Index[I, K, V]) prepareSetLocked(key K, obj V) (commit func()) {
 	}
 }
 
+// noop is a commit function that does nothing. A function literal in a generic
+// method would be allocated on every call.
 func noop() {}
 
 func (x *Index[I, K, V]) prepareReplaceLocked(objects iter.Seq2[K, V]) (commit func()) {

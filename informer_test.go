@@ -364,7 +364,9 @@ func TestInformerRejectsConcurrentRun(t *testing.T) {
 
 		// The first run is unaffected.
 		checkErrorIs(t, "WaitSynced()", inf.WaitSynced(t.Context()), nil)
-		checkEqual(t, "Paused", q.Stats().Paused, false)
+		if q.Stats().Paused {
+			t.Error("Paused = true, want false")
+		}
 		sink.Add(a1)
 		checkFed(t, &q, fedChange("a"))
 	})
@@ -386,7 +388,9 @@ func TestInformerSyncsAgainOnSecondRun(t *testing.T) {
 
 		sink := inf.start(t.Context())
 		events.check(t)
-		checkEqual(t, "Paused before second list", q.Stats().Paused, true)
+		if !q.Stats().Paused {
+			t.Error("Paused before second list = false, want true")
+		}
 
 		time.AfterFunc(time.Hour, func() { sink.Replace([]revision{b2, c1}) })
 		checkErrorIs(t, "WaitSynced()", inf.WaitSynced(t.Context()), nil)

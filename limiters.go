@@ -168,6 +168,9 @@ func grantsTokens(bucket *rate.Limiter) bool {
 	return bucket.Limit() == rate.Inf || (bucket.Limit() > 0 && bucket.Burst() > 0)
 }
 
+// noTokenDelay is the backoff while a bucket grants no tokens at all.
+const noTokenDelay = 1000 * time.Second
+
 // A bucketLimiter spaces the retries of all items with a token bucket.
 type bucketLimiter[T comparable] struct {
 	maxDelay time.Duration
@@ -185,14 +188,18 @@ func (l *bucketLimiter[T]) When(T) time.Duration {
 	t := time.Now()
 	token := l.bucket.ReserveN(t, 1)
 	delay := token.DelayFrom(t)
-	if delay != rate.InfDuration && delay <= l.maxDelay {
-		return delay
-	}
 
-	// The item will not wait for its token. Refund it, or the bucket's debt
+	// If the item will not wait for its token, refund it, or the bucket's debt
 	// would grow without bound.
-	token.CancelAt(t)
-	return controllerMaxDelay
+	switch {
+	case delay == rate.InfDuration:
+		token.CancelAt(t)
+		return noTokenDelay
+	case delay > l.maxDelay:
+		token.CancelAt(t)
+		return l.maxDelay
+	}
+	return delay
 }
 
 func (l *bucketLimiter[T]) Forget(T)          {}
@@ -233,7 +240,8 @@ func (m maxOfLimiter[T]) NumRequeues(item T) int {
 }
 
 // NewWithMaxWaitRateLimiter returns a limiter that caps the delays of limiter
-// at maxDelay. It panics if limiter is nil or maxDelay is negative.
+// at maxDelay. Each failure is still charged to limiter, so a token bucket can
+// run into debt. It panics if limiter is nil or maxDelay is negative.
 func NewWithMaxWaitRateLimiter[T comparable](limiter RateLimiter[T], maxDelay time.Duration) RateLimiter[T] {
 	checkLimiter(limiter)
 	checkDelay(maxDelay)

@@ -25,6 +25,13 @@ func shrinkSlice[E any](s []E) []E {
 	return s
 }
 
+// emptySlice returns s with length zero, for reuse. It clears the elements so
+// that what they point to can be collected.
+func emptySlice[E any](s []E) []E {
+	clear(s)
+	return s[:0]
+}
+
 // reallocateMap returns a copy of m that is no larger than necessary.
 // maps.Clone would preserve the capacity.
 func reallocateMap[M ~map[K]V, K comparable, V any](m M) M {

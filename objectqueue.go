@@ -13,6 +13,9 @@ import (
 // that each carry a payload, which is an object or a list of deltas. It keeps
 // the same invariant as Queue: a key is ready or delayed if and only if it is
 // dirty and not processing.
+//
+// It does not build on Queue, because it needs none of its priorities, groups
+// or schedules, and must update a payload atomically with its key.
 type objectQueue[K comparable, P any] struct {
 	mu         sync.Mutex // guards the fields below and every entry
 	entries    shrinkingMap[K, *objectEntry[K, P]]
@@ -151,7 +154,7 @@ func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], p
 	if r.outcome == outcomeSuccess {
 		return nil
 	}
-	return r.handledErr()
+	return r.errWithoutMarkers()
 }
 
 // startAttempt waits for a ready key and marks it as processing. It also
@@ -231,26 +234,26 @@ func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy r
 	q.setHistoryLocked(e, d.history)
 
 	delay := r.retryAfter
-	switch d.outcome {
-	case outcomeSuccess:
+	switch d.action {
+	case actionFinish:
 		q.stats.Succeeded++
 		forget(policy.limiter, e.key)
-	case outcomeTerminal:
+	case actionDiscard:
 		q.stats.Discarded++
 		forget(policy.limiter, e.key)
-	case outcomePostponed:
+	case actionPostpone:
 		q.stats.Postponed++
-		q.requeueLocked(e, policy)
-	case outcomeFailure:
+		q.restorePayloadLocked(e, policy)
+	case actionRetry:
 		q.stats.Retries++
-		q.requeueLocked(e, policy)
+		q.restorePayloadLocked(e, policy)
 		delay = max(delay, backoff(policy.limiter, e.key, d.streak, rand.Float64()))
 	}
 	return delay
 }
 
-// requeueLocked makes the payload of the attempt on e pending again.
-func (q *objectQueue[K, P]) requeueLocked(e *objectEntry[K, P], policy retryPolicy[K, P]) {
+// restorePayloadLocked makes the payload of the attempt on e pending again.
+func (q *objectQueue[K, P]) restorePayloadLocked(e *objectEntry[K, P], policy retryPolicy[K, P]) {
 	switch {
 	case !e.dirty:
 		e.pending = e.inFlight
@@ -304,7 +307,8 @@ func (q *objectQueue[K, P]) waitIdle(ctx context.Context) bool {
 }
 
 // Len returns the number of pending keys, including those that are in backoff
-// or were written again during an attempt.
+// or were written again during an attempt. In contrast, [Queue.Len] counts only
+// ready items.
 func (q *objectQueue[K, P]) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -358,9 +362,9 @@ func (q *objectQueue[K, P]) Stats() Stats {
 }
 
 // ShutDown makes the queue ignore further writes, each object of which counts
-// in Stats.Rejected. Pop still delivers everything that is pending, including
-// retries, and then returns [ErrShutDown]. ShutDown does not block and may be
-// called more than once.
+// in Stats.Rejected. Pop still delivers everything that is pending, and then
+// returns [ErrShutDown]. Unlike [Queue.ShutDown], that includes retries.
+// ShutDown does not block and may be called more than once.
 func (q *objectQueue[K, P]) ShutDown() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -462,10 +462,14 @@ func TestPopDeliversRetriesAfterShutDown(t *testing.T) {
 
 func TestFIFOsReportShutDown(t *testing.T) {
 	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		checkEqual(t, "ShuttingDown() at first", q.ShuttingDown(), false)
+		if q.ShuttingDown() {
+			t.Error("ShuttingDown() at first = true, want false")
+		}
 		q.ShutDown()
 		q.ShutDown()
-		checkEqual(t, "ShuttingDown()", q.ShuttingDown(), true)
+		if !q.ShuttingDown() {
+			t.Error("ShuttingDown() = false, want true")
+		}
 	})
 }
 
@@ -564,7 +568,9 @@ func checkInitialKeys[P any](t *testing.T, q syncingPopper[P], want ...string) {
 		})
 	}
 	checkEqual(t, "initial keys", got, want)
-	checkEqual(t, "HasSynced() of empty queue", q.HasSynced(), true)
+	if !q.HasSynced() {
+		t.Error("HasSynced() of empty queue = false, want true")
+	}
 }
 
 func TestHasSyncedWaitsForInitialList(t *testing.T) {
@@ -643,7 +649,9 @@ func TestHasSyncedIsTrueWithoutInitialList(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
 				firstWrite(q)
-				checkEqual(t, "HasSynced()", q.HasSynced(), true)
+				if !q.HasSynced() {
+					t.Error("HasSynced() = false, want true")
+				}
 
 				q.Replace([]revision{a1, b1})
 				checkInitialKeys(t, q)
@@ -656,12 +664,16 @@ func TestHasSyncedIgnoresWritesWithoutEffect(t *testing.T) {
 	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
 		q.Delete(a1)
 		q.DeleteKey("a")
-		checkEqual(t, "HasSynced() after deleting an unknown key", q.HasSynced(), false)
+		if q.HasSynced() {
+			t.Error("HasSynced() after deleting an unknown key = true, want false")
+		}
 
 		q.ShutDown()
 		q.Replace(nil)
 		q.Add(a1)
-		checkEqual(t, "HasSynced() after rejected writes", q.HasSynced(), false)
+		if q.HasSynced() {
+			t.Error("HasSynced() after rejected writes = true, want false")
+		}
 	})
 }
 

@@ -1,9 +1,16 @@
 package typedqueue
 
-import "time"
+import (
+	"cmp"
+	"errors"
+	"reflect"
+	"slices"
+	"time"
+)
 
 // This file defines what the error returned by an attempt means. Runner and Pop
-// both call classify and then decide, which are pure functions.
+// share two pure functions: classify turns the error into a result, and decide
+// combines that with the item's history to choose an action.
 
 // An outcome is the way an attempt ended. The constants are in order of
 // precedence: among joined errors, the greatest outcome wins.
@@ -14,7 +21,7 @@ const (
 	outcomePostponed                  // RetryAfter
 	outcomeInterrupted                // cut short because a Runner is stopping
 	outcomeFailure                    // an ordinary error or a panic
-	outcomeTerminal                   // Terminal, or too many failures
+	outcomeTerminal                   // Terminal
 )
 
 // defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
@@ -39,15 +46,10 @@ type anyItemErrors interface {
 }
 
 // classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
-// err. It calls err's Unwrap method, so it may panic if err is a nil pointer.
+// err. It walks the error tree itself, because errors.As would look beneath the
+// outermost marker and would depend on the order of a join. It may panic if err
+// is a nil pointer.
 func classify(err error) result {
-	return classifyExcept(err, func(anyItemErrors) bool { return false })
-}
-
-// classifyExcept is like classify but leaves out each ItemErrors for which skip
-// returns true. It walks the error tree itself, because errors.As would look
-// beneath the outermost marker and would depend on the order of a join.
-func classifyExcept(err error, skip func(anyItemErrors) bool) result {
 	r := result{outcome: outcomeFailure}
 	switch err := err.(type) {
 	case nil:
@@ -65,34 +67,65 @@ func classifyExcept(err error, skip func(anyItemErrors) bool) result {
 		r.panicked = true
 	case anyItemErrors:
 		r.perItem = true
-		if skip(err) || err.numErrors() == 0 {
+		// A struct that embeds an empty ItemErrors is still an error.
+		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
 			r.outcome = outcomeSuccess
 		}
-	case interface{ hidesMarkers() }:
-		// An ordinary failure, whatever it wraps.
-	case interface{ Unwrap() error }:
-		r = classifyWrapper([]error{err.Unwrap()}, skip)
-	case interface{ Unwrap() []error }:
-		r = classifyWrapper(err.Unwrap(), skip)
+	default:
+		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
+			r = classify(wrapped[0])
+			for _, other := range wrapped[1:] {
+				r = r.join(classify(other))
+			}
+		}
 	}
 	r.err = err
 	return r
 }
 
-// classifyWrapper classifies an error by the errors that it wraps.
-func classifyWrapper(wrapped []error, skip func(anyItemErrors) bool) result {
-	var r result
-	wrapsNothing := true
-	for _, err := range wrapped {
-		if err != nil {
-			r = r.join(classifyExcept(err, skip))
-			wrapsNothing = false
+// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
+// join. It returns nil if err has a meaning of its own, which hides theirs.
+func unwrapPlain(err error) []error {
+	var wrapped []error
+	switch err := err.(type) {
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, interface{ hidesMarkers() }:
+		return nil
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		wrapped = slices.Clone(err.Unwrap())
+	}
+	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
+}
+
+// extractItemErrors copies the contents of each ItemErrors in err to dst. It
+// returns the rest of err, which applies to the whole batch, and reports
+// whether it extracted anything.
+func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, rest error) {
+	if errs, ok := err.(ItemErrors[T]); ok {
+		for item, err := range errs {
+			dst[item] = joinErrors(dst[item], err)
 		}
+		return true, nil
 	}
-	if wrapsNothing {
-		return result{outcome: outcomeFailure}
+
+	for _, wrapped := range unwrapPlain(err) {
+		foundHere, restHere := extractItemErrors(dst, wrapped)
+		found = found || foundHere
+		rest = joinErrors(rest, restHere)
 	}
-	return r
+	if !found {
+		return false, err // keep the wrapper and its message
+	}
+	return true, rest
+}
+
+// joinErrors is like errors.Join but returns a sole error unchanged.
+func joinErrors(a, b error) error {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	return errors.Join(a, b)
 }
 
 // join combines two results that apply to the same attempt. It keeps r.err.
@@ -108,9 +141,9 @@ func (r result) join(other result) result {
 	return r
 }
 
-// handledErr returns r.err in a form that another queue treats as an ordinary
-// failure. An error that already is one is returned unchanged.
-func (r result) handledErr() error {
+// errWithoutMarkers returns r.err in a form that another queue treats as an
+// ordinary failure. An error that already is one is returned unchanged.
+func (r result) errWithoutMarkers() error {
 	if r.outcome == outcomeTerminal || r.retryAfter > 0 || r.requeue || r.perItem {
 		return &handledError{r.err}
 	}
@@ -128,16 +161,28 @@ func (e *handledError) hidesMarkers() {}
 type history struct {
 	failures      int   // consecutive failures; RetryAfter does not reset it
 	postponements int   // consecutive RetryAfter results
-	err           error // the latest of either, if known
+	err           error // error of the last unsuccessful attempt
 }
 
 func (h history) empty() bool {
 	return h.failures == 0 && h.postponements == 0
 }
 
+// An action is what a queue does with an item at the end of an attempt.
+type action uint8
+
+const (
+	actionIgnore   action = iota // nothing, because the attempt was canceled
+	actionFinish                 // count a success and forget the failures
+	actionPostpone               // try again after the requested delay
+	actionRestore                // try again as if the attempt had not started
+	actionRetry                  // count a failure and try again after a backoff
+	actionDiscard                // give up
+)
+
 // A decision says how a queue must complete an attempt.
 type decision struct {
-	outcome outcome // the result's outcome, with maxAttempts taken into account
+	action  action
 	streak  int     // consecutive failures or postponements, including this one
 	history history // replaces the item's history
 }
@@ -147,20 +192,20 @@ type decision struct {
 func decide(r *result, h history, maxAttempts int) decision {
 	switch r.outcome {
 	case outcomeSuccess:
-		return decision{outcome: outcomeSuccess}
+		return decision{action: actionFinish}
 	case outcomeInterrupted:
-		return decision{outcome: outcomeInterrupted, history: h}
+		return decision{action: actionRestore, history: h}
 	case outcomePostponed:
 		h.postponements++
-		h.err = r.handledErr()
-		return decision{outcome: outcomePostponed, streak: h.postponements, history: h}
+		h.err = r.errWithoutMarkers()
+		return decision{action: actionPostpone, streak: h.postponements, history: h}
 	}
 
 	failures := h.failures + 1
 	outOfAttempts := maxAttempts > 0 && failures >= maxAttempts
 	if r.outcome == outcomeTerminal || outOfAttempts {
-		return decision{outcome: outcomeTerminal, streak: failures}
+		return decision{action: actionDiscard, streak: failures}
 	}
-	h = history{failures: failures, err: r.handledErr()}
-	return decision{outcome: outcomeFailure, streak: failures, history: h}
+	h = history{failures: failures, err: r.errWithoutMarkers()}
+	return decision{action: actionRetry, streak: failures, history: h}
 }

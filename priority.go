@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// starvationInterval is how often a priorityQueue ignores priorities.
+// starvationInterval is how often a priorityQueue ignores priorities. It costs
+// urgent work about 6% of the throughput, and guarantees the rest that share.
 const starvationInterval = 16
 
 // A priorityQueue orders elements by priority, and first in, first out within a
@@ -120,8 +121,9 @@ func (p *priorityQueue[E]) link(e E, priority int) {
 	i, found := p.search(priority)
 	switch {
 	case found:
+		// Use the existing level.
 	case p.len == 0:
-		i = 0
+		i = 0 // replace the empty level, if any
 		p.levels = append(p.levels[:0], level[E]{priority: priority})
 	default:
 		p.levels = slices.Insert(p.levels, i, level[E]{priority: priority})

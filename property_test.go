@@ -17,7 +17,9 @@ import (
 // a sequence that violates it to a minimal example.
 //
 // Most properties call simulate, in simulation_test.go, which makes random
-// calls on a queue in virtual time and returns a record of what happened.
+// calls on a queue in virtual time and returns a record of what happened. They
+// use built-in maps rather than Set, to share no code with what they check, and
+// are named functions so that the fuzz targets can run them too.
 //
 // For a longer search than the default, run
 //
@@ -171,8 +173,11 @@ func backoffIsRespected(t *rapid.T) {
 			notBefore[e.item] = e.at + config.backoff
 		case opAdd:
 			exempt[e.item] = config.retryOnAdd
-		case opGet, opCancel:
-			if e.op == opGet && e.at < notBefore[e.item] && !exempt[e.item] {
+		case opCancel:
+			delete(notBefore, e.item)
+			delete(exempt, e.item)
+		case opGet:
+			if e.at < notBefore[e.item] && !exempt[e.item] {
 				t.Fatalf("%v: item is in backoff until %v", e, notBefore[e.item])
 			}
 			delete(notBefore, e.item)

@@ -183,31 +183,51 @@ func TestCanceledAttemptStillBlocksRedelivery(t *testing.T) {
 
 func TestCancelReportsWhetherThereWasWork(t *testing.T) {
 	var q DelayingQueue[string]
-	checkEqual(t, "Cancel of an unknown item", q.Cancel("a"), false)
+	if q.Cancel("a") {
+		t.Error("Cancel of an unknown item = true, want false")
+	}
 
 	q.Add("a")
-	checkEqual(t, "Cancel of a ready item", q.Cancel("a"), true)
-	checkEqual(t, "Cancel of a canceled item", q.Cancel("a"), false)
+	if !q.Cancel("a") {
+		t.Error("Cancel of a ready item = false, want true")
+	}
+	if q.Cancel("a") {
+		t.Error("Cancel of a canceled item = true, want false")
+	}
 
 	q.AddAfter("a", time.Hour)
-	checkEqual(t, "Cancel of a scheduled item", q.Cancel("a"), true)
+	if !q.Cancel("a") {
+		t.Error("Cancel of a scheduled item = false, want true")
+	}
 
 	q.Debounce("a", time.Hour, 0)
-	checkEqual(t, "Cancel of a delayed item", q.Cancel("a"), true)
+	if !q.Cancel("a") {
+		t.Error("Cancel of a delayed item = false, want true")
+	}
 
 	addAndGet(t, &q, "a")
-	checkEqual(t, "Cancel of an attempt", q.Cancel("a"), true)
-	checkEqual(t, "Cancel of a canceled attempt", q.Cancel("a"), false)
+	if !q.Cancel("a") {
+		t.Error("Cancel of an attempt = false, want true")
+	}
+	if q.Cancel("a") {
+		t.Error("Cancel of a canceled attempt = true, want false")
+	}
 
 	q.Add("a")
-	checkEqual(t, "Cancel of an Add during a canceled attempt", q.Cancel("a"), true)
+	if !q.Cancel("a") {
+		t.Error("Cancel of an Add during a canceled attempt = false, want true")
+	}
 
 	q.Done("a")
-	checkEqual(t, "Cancel after Done", q.Cancel("a"), false)
+	if q.Cancel("a") {
+		t.Error("Cancel after Done = true, want false")
+	}
 
 	q.Add("a")
 	q.ShutDown()
-	checkEqual(t, "Cancel of a ready item after ShutDown", q.Cancel("a"), true)
+	if !q.Cancel("a") {
+		t.Error("Cancel of a ready item after ShutDown = false, want true")
+	}
 }
 
 func TestMinIntervalSpacesDeliveries(t *testing.T) {

@@ -371,7 +371,9 @@ func TestCancelRemovesRetryThroughAnyEmbeddedType(t *testing.T) {
 			addAndFail(t, q, "a")
 			q.AddAfter("a", time.Hour)
 
-			checkEqual(t, "Cancel", cancel(q), true)
+			if !cancel(q) {
+				t.Error("Cancel = false, want true")
+			}
 			checkFailureCount(t, q, "a", 0)
 
 			// The item can be retried at once, and its backoff starts over.
@@ -563,4 +565,23 @@ func TestQueueCountsFailuresEvenIfLimiterDoesNot(t *testing.T) {
 
 	checkEqual(t, "NumRequeues", q.NumRequeues("a"), 0)
 	checkEqual(t, "Failing", q.Snapshot().Failing, []WaitingItem[string]{{Item: "a", Failures: 2}})
+}
+
+func TestRepeatedDebounceDoesNotPostponeRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](3 * time.Second)}
+		q.Add("a")
+		q.Get()
+		q.Debounce("a", 2*time.Second, 0)
+		q.AddRateLimited("a")
+		q.Done("a")
+
+		for range 3 {
+			q.Debounce("a", 2*time.Second, 0)
+			advanceTime(time.Second)
+		}
+		if got := q.Len(); got != 1 {
+			t.Errorf("Len() = %d at the end of the backoff, want 1", got)
+		}
+	})
 }

@@ -4,7 +4,8 @@ import "slices"
 
 // A readyQueue holds a Queue's ready entries and decides the order in which
 // they are delivered. It is a [priorityQueue] of entries or, if the Queue has a
-// GroupBy function, a priorityQueue of groups that each have one of entries.
+// GroupBy function, a priorityQueue of groups, each with its own priorityQueue
+// of entries.
 type readyQueue[T comparable] struct {
 	grouped     bool
 	maxPerGroup int // zero means no limit

@@ -17,6 +17,8 @@ import (
 //
 // An object that is missing from a list counts as deleted. If a list may be
 // incomplete, the Source must return an error instead of calling Replace.
+// Changes that precede the first Replace of an [Informer.Run] are ignored. Later
+// calls in the same run may skip Replace if they resume the watch without a gap.
 //
 // After an error or a panic, the Source is called again with a backoff that
 // grows from about a second to a minute. The backoff resets when the Source
@@ -82,12 +84,13 @@ type reflector[K comparable, V any] struct {
 	fifo     *DeltaFIFO[K, V]
 	state    *syncState[K, V]
 	watchdog *watchdog[context.Context]
-	failing  atomic.Bool // a failure has been logged, but no recovery yet
 
-	// mu guards the fields below, since a Source may write from any goroutine.
-	mu        sync.Mutex
-	listedAt  instant // first write of the current call, or zero
-	hasListed bool    // some call has written
+	hasListed atomic.Bool // Replace has been called
+	failing   atomic.Bool // a failure has been logged, but no recovery yet
+
+	// mu guards listedAt, since a Source may write from any goroutine.
+	mu       sync.Mutex
+	listedAt instant // first write of the current call, or zero
 }
 
 func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V]) *reflector[K, V] {
@@ -132,7 +135,7 @@ func (r *reflector[K, V]) run(ctx context.Context) error {
 			r.state.waitNextList(ctx, r.interval)
 		case res.outcome == outcomeTerminal:
 			r.reportFailure(ctx, res, 0)
-			return res.handledErr()
+			return res.errWithoutMarkers()
 		case res.outcome == outcomePostponed:
 			r.reportFailure(ctx, res, res.retryAfter)
 			sleep(ctx, res.retryAfter)
@@ -164,7 +167,7 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 		watched = r.listedAt.until(now())
 		r.listedAt = 0
 	}
-	if res.err == nil && !r.hasListed {
+	if res.err == nil && !r.hasListed.Load() {
 		res = classify(errNoList)
 	}
 	return res, watched
@@ -183,24 +186,23 @@ func (r *reflector[K, V]) resyncEvery(ctx context.Context, period time.Duration)
 	}
 }
 
-func (r *reflector[K, V]) Add(obj V) {
-	r.fifo.Add(obj)
-	r.afterWrite()
-}
-
-func (r *reflector[K, V]) Update(obj V) {
-	r.fifo.Update(obj)
-	r.afterWrite()
-}
-
-func (r *reflector[K, V]) Delete(obj V) {
-	r.fifo.Delete(obj)
-	r.afterWrite()
-}
+func (r *reflector[K, V]) Add(obj V)    { r.record(Added, obj) }
+func (r *reflector[K, V]) Update(obj V) { r.record(Updated, obj) }
+func (r *reflector[K, V]) Delete(obj V) { r.record(Deleted, obj) }
 
 func (r *reflector[K, V]) Replace(objs []V) {
 	r.fifo.Replace(objs)
+	r.hasListed.Store(true)
 	r.afterWrite()
+}
+
+// record records a change unless it precedes the initial list. That list will
+// supersede it, and the DeltaFIFO would conclude that no list is coming.
+func (r *reflector[K, V]) record(typ DeltaType, obj V) {
+	if r.hasListed.Load() {
+		r.fifo.record(typ, obj)
+		r.afterWrite()
+	}
 }
 
 // afterWrite wakes the process loop. The first write of a call counts as its
@@ -212,7 +214,6 @@ func (r *reflector[K, V]) afterWrite() {
 	first := r.listedAt == 0
 	if first {
 		r.listedAt = now()
-		r.hasListed = true
 	}
 	r.mu.Unlock()
 
@@ -234,7 +235,7 @@ func (r *reflector[K, V]) reportFailure(ctx context.Context, res result, retryIn
 		r.logger.WarnContext(ctx, "typedqueue: source failed", "err", res.err, "retryIn", retryIn)
 	}
 	if r.onError != nil {
-		r.onError(res.err)
+		r.onError(res.errWithoutMarkers())
 	}
 }
 

@@ -364,3 +364,21 @@ func TestSourceFailureGoesToDefaultLogger(t *testing.T) {
 		`level=WARN msg="typedqueue: source failed" err="test error" retryIn=1h0m0s`,
 	})
 }
+
+func TestChangesBeforeInitialListDoNotResumeQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		inf := newWatchInformer()
+		inf.Feed(&q)
+		sink := inf.start(t.Context())
+
+		sink.Add(a1)
+		sink.Update(a2)
+		synctest.Wait()
+		checkEqual(t, "Stats() before the list", q.Stats(), Stats{Paused: true})
+
+		sink.Replace([]revision{a2, b1})
+		synctest.Wait()
+		checkEqual(t, "Stats() after the list", q.Stats(), Stats{Ready: 2, Adds: 2})
+	})
+}

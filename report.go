@@ -12,15 +12,19 @@ const maxLoggedItems = 10
 
 // report logs the completed attempts and passes them to the callbacks.
 func (w *worker[T]) report() {
-	w.logCompleted()
+	if len(w.consumer.toReport) == 0 {
+		return
+	}
+	defer w.consumer.endReport()
 
-	for _, at := range w.work.completed {
-		if w.Queue.OnDone != nil {
-			w.Queue.OnDone(at.item, at.worked)
+	w.logCompleted()
+	for _, a := range w.consumer.toReport {
+		if w.config.Queue.OnDone != nil {
+			w.config.Queue.OnDone(a.item, a.worked)
 		}
-		failed := at.decision.outcome == outcomeFailure || at.decision.outcome == outcomeTerminal
-		if failed && w.OnFailure != nil {
-			w.OnFailure(at.failure())
+		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
+		if failed && w.config.OnFailure != nil {
+			w.config.OnFailure(a.failure())
 		}
 	}
 }
@@ -37,20 +41,20 @@ type logLine[T comparable] struct {
 // a whole batch is logged once, not once per item.
 func (w *worker[T]) logCompleted() {
 	var batchLines []logLine[T] // at most one per message
-	for i := range w.work.completed {
-		at := &w.work.completed[i]
-		level, msg, ok := at.logMessage()
-		if !ok || !w.logger().Enabled(w.callCtx, level) {
+	for i := range w.consumer.toReport {
+		a := &w.consumer.toReport[i]
+		level, msg, ok := a.logMessage()
+		if !ok || !w.config.logger().Enabled(w.pool.callCtx, level) {
 			continue
 		}
 
-		line := logLine[T]{level: level, msg: msg, first: at, items: []T{at.item}}
+		line := logLine[T]{level: level, msg: msg, first: a, items: []T{a.item}}
 		same := slices.IndexFunc(batchLines, func(l logLine[T]) bool { return l.msg == msg })
 		switch {
-		case !at.batchWide:
+		case !a.batchWide:
 			w.log(line)
 		case same >= 0:
-			batchLines[same].items = append(batchLines[same].items, at.item)
+			batchLines[same].items = append(batchLines[same].items, a.item)
 		default:
 			batchLines = append(batchLines, line)
 		}
@@ -60,19 +64,19 @@ func (w *worker[T]) logCompleted() {
 	}
 }
 
-// logMessage returns the level and message for at, or false if at is not logged.
-func (at *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
-	d := at.decision
+// logMessage returns the level and message for a, or false if a is not logged.
+func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
+	d := a.decision
 	switch {
-	case d.outcome == outcomeTerminal:
+	case d.action == actionDiscard:
 		return slog.LevelError, "typedqueue: item discarded", true
-	case at.result.panicked:
+	case a.result.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
-	case d.outcome == outcomeFailure && isPowerOfTwo(d.streak):
+	case d.action == actionRetry && (isPowerOfTwo(d.streak) || a.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
-	case d.outcome == outcomePostponed && isPowerOfTwo(d.streak):
+	case d.action == actionPostpone && isPowerOfTwo(d.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case d.outcome == outcomeInterrupted && at.result.err != nil:
+	case d.action == actionRestore && a.result.err != nil:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -83,8 +87,8 @@ func isPowerOfTwo(n int) bool {
 }
 
 func (w *worker[T]) log(line logLine[T]) {
-	at := line.first
-	args := []any{"item", at.item}
+	a := line.first
+	args := []any{"item", a.item}
 	if count := len(line.items); count > 1 {
 		named := line.items
 		if line.level < slog.LevelError {
@@ -93,14 +97,14 @@ func (w *worker[T]) log(line logLine[T]) {
 		args = []any{"count", count, "items", named}
 	}
 
-	args = append(args, "err", at.result.err)
-	if at.decision.streak > 0 {
-		args = append(args, "attempt", at.decision.streak)
+	args = append(args, "err", a.result.err)
+	if a.decision.streak > 0 {
+		args = append(args, "attempt", a.decision.streak)
 	}
-	if at.retryIn > 0 {
-		args = append(args, "retryIn", at.retryIn)
+	if a.retryIn > 0 {
+		args = append(args, "retryIn", a.retryIn)
 	}
-	w.logger().Log(w.callCtx, line.level, line.msg, args...)
+	w.config.logger().Log(w.pool.callCtx, line.level, line.msg, args...)
 }
 
 // logStrayErrors logs the errors for items that are not in the batch. They
@@ -112,13 +116,13 @@ func (w *worker[T]) logStrayErrors(errs ItemErrors[T]) {
 	batch := SetOf(w.items()...)
 	for item, err := range errs {
 		if err != nil && !batch.Contains(item) {
-			w.logger().ErrorContext(w.callCtx, "typedqueue: error for an item that is not in the batch",
+			w.config.logger().ErrorContext(w.pool.callCtx, "typedqueue: error for an item that is not in the batch",
 				"item", item, "err", err)
 		}
 	}
 }
 
 func (w *worker[T]) logSlowCall(item T) {
-	w.logger().WarnContext(w.callCtx, "typedqueue: attempt is still running",
+	w.config.logger().WarnContext(w.pool.callCtx, "typedqueue: attempt is still running",
 		"item", item, "after", slowThreshold)
 }

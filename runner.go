@@ -3,11 +3,8 @@ package typedqueue
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -32,10 +29,7 @@ type Runner[T comparable] struct {
 	//   - any other error, or a panic: the item is retried with backoff.
 	//   - [Terminal]: the item is discarded.
 	//
-	// RequeueAfter, RetryAfter and Terminal are called markers. In a chain of
-	// wrapped errors, the outermost marker wins. Among joined errors, the one
-	// furthest down the list above wins; a retry waits at least for the longest
-	// RetryAfter, and the shortest RequeueAfter counts.
+	// See the package documentation for wrapped and joined errors.
 	Process func(context.Context, T) error
 
 	// ProcessBatch may be set instead of Process. It receives the items that
@@ -116,7 +110,8 @@ type Failure[T comparable] struct {
 	Item T
 
 	// Err is or wraps the error that the attempt returned, or is a
-	// [*PanicError]. Its markers have no effect on another queue.
+	// [*PanicError]. If another Process returns it, it is an ordinary failure
+	// there, even if it was [Terminal] here.
 	Err error
 
 	// Attempt is the number of consecutive failures, including this one.
@@ -133,9 +128,12 @@ type Failure[T comparable] struct {
 
 // Run processes items until ctx is done. It then starts no more calls, waits
 // for those in flight, even beyond GracePeriod, and returns context.Cause(ctx).
-// Unfinished items stay in the queue for [Queue.Drain] or another run. Once ctx
-// is done, an ordinary error requeues the item without counting as a failure,
-// unless the call exceeded its Timeout.
+// Unfinished items stay in the queue, for [Queue.Drain] or, if the queue is
+// still open, for another run.
+//
+// The context of each call has the values of ctx but not its deadline. Once ctx
+// is done, an ordinary error returns the item to the queue without counting as
+// a failure, unless the call exceeded its Timeout.
 //
 // If the queue is shut down, Run returns nil once nothing more can be
 // delivered. After ShutDown it does not wait for an informer to sync.
@@ -147,10 +145,10 @@ type Failure[T comparable] struct {
 // zero rate or burst.
 func (r *Runner[T]) Run(ctx context.Context) error {
 	p := newPool(ctx, r)
-	defer p.cancel(nil)
+	defer p.cancelRun(nil)
 
 	p.run()
-	return context.Cause(p.ctx)
+	return context.Cause(p.runCtx)
 }
 
 // RunUntilIdle is like Run but also returns once the queue is idle, as defined
@@ -159,13 +157,13 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 //
 // RunUntilIdle returns nil only if all work succeeded, and otherwise an
 // [*IncompleteError]. Additions scheduled by AddAfter or [RequeueAfter] stay in
-// the queue and do not count as unfinished.
+// the queue and do not count as unfinished. Nor do additions that were rejected
+// after a shutdown, which count in [Stats.Rejected].
 func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	p := newPool(ctx, r)
-	defer p.cancel(nil)
+	defer p.cancelRun(nil)
 
-	// A heap in which all values are equal is a map in insertion order.
-	p.discarded = NewHeap[T](func(a, b Failure[T]) int { return 0 })
+	p.discards = newDiscardLog[T]()
 	p.untilIdle = true
 	p.run()
 	return p.incompleteError()
@@ -198,177 +196,4 @@ func (r *Runner[T]) checkConfig() {
 
 func (r *Runner[T]) logger() *slog.Logger {
 	return cmp.Or(r.Logger, slog.Default())
-}
-
-var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
-
-// A pool is the state of one call to Run or RunUntilIdle.
-type pool[T comparable] struct {
-	Runner[T] // a copy, with defaults filled in
-
-	untilIdle bool
-	discarded *Heap[T, Failure[T]] // see assignment; nil unless untilIdle
-
-	// ctx is done when the caller cancels the run or the pool aborts it.
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-
-	// errTimeout is the cause of a call's context after Timeout. It is unique
-	// to the pool, which may itself be running in a call of another pool.
-	errTimeout error
-
-	// tokenWaiter is a semaphore, held by the one worker that is next to take a
-	// token from RateLimit.
-	tokenWaiter chan struct{}
-
-	// These describe how the run ended. They may be read once run has returned.
-	endedIdle     bool
-	endedUnsynced bool
-	abortErr      error
-	abortOnce     sync.Once
-}
-
-func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
-	checkContext(ctx)
-	r.checkConfig()
-
-	p := &pool[T]{
-		Runner:      *r,
-		errTimeout:  fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
-		tokenWaiter: make(chan struct{}, 1),
-	}
-	p.ctx, p.cancel = context.WithCancelCause(ctx)
-	p.Workers = max(p.Workers, 1)
-	if p.Process != nil {
-		p.BatchSize = 1
-	}
-	return p
-}
-
-// run runs the informers and workers, and returns when all have stopped.
-func (p *pool[T]) run() {
-	// A run winds down in three steps, each with its own context: the workers
-	// stop dequeuing, the calls in flight are canceled, and finally the
-	// background tasks stop, which those calls may have depended on.
-	dequeueCtx, stopDequeuing := context.WithCancel(p.ctx)
-	callCtx, cancelCalls := context.WithCancelCause(context.WithoutCancel(p.ctx))
-	backgroundCtx, stopBackground := context.WithCancel(context.WithoutCancel(p.ctx))
-
-	var background sync.WaitGroup
-	resume := func() {}
-	if len(p.Informers) > 0 {
-		resume = p.Queue.pauseIndefinitely()
-	}
-	defer resume()
-	for _, informer := range p.Informers {
-		background.Go(func() {
-			p.supervise(backgroundCtx, func() error { return runInformer(backgroundCtx, informer) })
-		})
-	}
-	background.Go(func() {
-		p.supervise(backgroundCtx, func() error { return p.resumeWhenSynced(backgroundCtx, resume) })
-	})
-	background.Go(func() {
-		p.waitGracePeriod(backgroundCtx)
-		cancelCalls(context.Cause(p.ctx))
-	})
-	background.Go(func() {
-		p.endedIdle = p.Queue.stopWhenFinished(dequeueCtx, p.untilIdle, stopDequeuing)
-	})
-
-	var workers sync.WaitGroup
-	for range p.Workers {
-		workers.Go(newWorker(dequeueCtx, callCtx, p).run)
-	}
-	workers.Wait()
-
-	p.endedUnsynced = p.Queue.pausedIndefinitely()
-	stopDequeuing()
-	stopBackground()
-	background.Wait()
-}
-
-// abort ends the run because of err. Only the first call has an effect.
-func (p *pool[T]) abort(err error) {
-	p.abortOnce.Do(func() {
-		p.abortErr = err
-		p.cancel(err)
-		p.logger().ErrorContext(p.ctx, "typedqueue: run aborted", "err", err)
-	})
-}
-
-// supervise calls task and aborts the run if it fails, other than because ctx
-// was canceled.
-func (p *pool[T]) supervise(ctx context.Context, task func() error) {
-	err := errGoexit // unless task returns or panics
-	defer func() {
-		stopped := ctx.Err() != nil && errors.Is(err, context.Canceled)
-		if err != nil && !stopped {
-			p.abort(err)
-		}
-	}()
-	if panicErr := catchPanic(func() { err = task() }); panicErr != nil {
-		err = panicErr
-	}
-}
-
-// runInformer runs informer, which is not supposed to stop before ctx is done.
-func runInformer(ctx context.Context, informer Runnable) error {
-	err := informer.Run(ctx)
-	if err == nil && ctx.Err() == nil {
-		return errInformerStopped
-	}
-	return err
-}
-
-// resumeWhenSynced calls resume once all of p.Informers have synced.
-func (p *pool[T]) resumeWhenSynced(ctx context.Context, resume func()) error {
-	for _, informer := range p.Informers {
-		if err := informer.WaitSynced(ctx); err != nil {
-			// Once ctx is done, any error only means that we stopped waiting.
-			return cmp.Or(ctx.Err(), err)
-		}
-	}
-	resume()
-
-	// An informer that feeds the queue but was never started would otherwise
-	// stall the program without a trace.
-	if sleep(ctx, slowThreshold) && p.Queue.pausedIndefinitely() {
-		p.logger().WarnContext(ctx, "typedqueue: still waiting for an informer that is not in Runner.Informers")
-	}
-	return nil
-}
-
-// waitGracePeriod blocks until GracePeriod after the run is canceled, or until
-// ctx is done.
-func (p *pool[T]) waitGracePeriod(ctx context.Context) {
-	select {
-	case <-p.ctx.Done():
-		sleep(ctx, p.GracePeriod)
-	case <-ctx.Done():
-	}
-}
-
-// incompleteError returns the result of RunUntilIdle.
-func (p *pool[T]) incompleteError() error {
-	e := &IncompleteError[T]{Cause: p.abortErr}
-	for p.discarded.Len() > 0 {
-		_, failure, _ := p.discarded.Pop()
-		e.Failed = append(e.Failed, failure)
-	}
-
-	// Items that were added after the queue became idle belong to the next run.
-	if !p.endedIdle {
-		e.Remaining = p.Queue.remaining()
-
-		// Before the initial sync, an empty queue does not mean there is no work.
-		if len(e.Remaining) > 0 || p.endedUnsynced {
-			e.Cause = cmp.Or(p.abortErr, context.Cause(p.ctx), ErrShutDown)
-		}
-	}
-
-	if len(e.Failed) == 0 && e.Cause == nil {
-		return nil
-	}
-	return e
 }

@@ -302,3 +302,37 @@ func TestItemErrorsOfNestedRunnerDoNotApplyToOuterBatch(t *testing.T) {
 		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
 	})
 }
+
+func TestErrorThatEmbedsEmptyItemErrorsIsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type commitError struct{ ItemErrors[string] }
+		r := newTestRunner("a", "b")
+		r.BatchSize = 2
+		backend := fakeBackend[[]string]{results: []error{&commitError{}}}
+		r.ProcessBatch = backend.call
+
+		runToSuccess(t, r)
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+	})
+}
+
+func TestFailureDoesNotWrapErrorsOfOtherItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a", "b")
+		r.BatchSize = 2
+		joined := errors.Join(ItemErrors[string]{"a": errDiskFull}, errTest)
+		backend := fakeBackend[[]string]{results: []error{joined}}
+		r.ProcessBatch = backend.call
+		failures := recordFailures(r)
+
+		runToSuccess(t, r)
+		var diskFull []string
+		for _, f := range failures() {
+			checkErrorIs(t, "Failure.Err", f.Err, errTest)
+			if errors.Is(f.Err, errDiskFull) {
+				diskFull = append(diskFull, f.Item)
+			}
+		}
+		checkEqual(t, "items whose error wraps errDiskFull", diskFull, []string{"a"})
+	})
+}

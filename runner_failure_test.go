@@ -284,8 +284,12 @@ func TestGoexitEndsRunAndLosesNoItem(t *testing.T) {
 			checkEqual(t, "Failing", q.Stats().Failing, tt.wantFailing)
 
 			// Both items are still there, and nothing else keeps the queue busy.
-			checkEqual(t, "Cancel(a)", q.Cancel("a"), true)
-			checkEqual(t, "Cancel(b)", q.Cancel("b"), true)
+			if !q.Cancel("a") {
+				t.Error("Cancel(a) = false, want true")
+			}
+			if !q.Cancel("b") {
+				t.Error("Cancel(b) = false, want true")
+			}
 			if err := q.WaitIdle(stopAfter(t, time.Hour)); err != nil {
 				t.Errorf("WaitIdle() = %v, want nil", err)
 			}

@@ -199,7 +199,9 @@ func TestInformerFailureEndsRun(t *testing.T) {
 				t.Errorf("Run() = %v, want %v", err, tt.want)
 			}
 			checkEqual(t, "number of log lines", len(log.lines()), 1)
-			checkEqual(t, "Paused", r.Queue.Stats().Paused, false)
+			if r.Queue.Stats().Paused {
+				t.Error("Paused = true, want false")
+			}
 
 			// The queue is empty, but that does not make the run a success.
 			r.Informers = []Runnable{tt.informer()}

@@ -2,6 +2,7 @@ package typedqueue
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -219,5 +220,36 @@ func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
 		checkEqual(t, "log", log.lines(), []string{
 			`level=WARN msg="typedqueue: still waiting for an informer that is not in Runner.Informers"`,
 		})
+	})
+}
+
+func TestRealErrorJoinedWithCancellationIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = func(ctx context.Context, _ string) error {
+			return errors.Join(blockUntilDone(ctx), errDiskFull)
+		}
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Second)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=WARN msg="typedqueue: attempt failed while stopping" item=a err="context canceled\ndisk full"`,
+		})
+	})
+}
+
+func TestTimeoutDuringGracePeriodIsAlwaysLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Timeout = 10 * time.Second
+		r.GracePeriod = time.Minute
+		r.Process = func(ctx context.Context, _ string) error { return blockUntilDone(ctx) }
+		log := recordRunnerLog(r)
+
+		// The third attempt, which is not normally logged, runs from 23s to 33s.
+		runAndStopAfter(t, r, 30*time.Second)
+		if got := log.lines(); len(got) != 3 {
+			t.Errorf("log = %q, want 3 lines", got)
+		}
 	})
 }

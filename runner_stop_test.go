@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -284,5 +285,47 @@ func TestDrainWaitsForRunnerRetriesAndFollowUps(t *testing.T) {
 		checkEqual(t, "end of Drain", elapsed(), 31*time.Second)
 		checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 31))
 		synctest.Wait()
+	})
+}
+
+func TestMarkerInCancellationCauseDoesNotApplyToItems(t *testing.T) {
+	causes := map[string]error{
+		"Terminal":     Terminal(errTest),
+		"RetryAfter":   RetryAfter(time.Hour, errTest),
+		"RequeueAfter": RequeueAfter(time.Hour),
+	}
+	for name, cause := range causes {
+		runInBubble(t, name, func(t *testing.T) {
+			r := newTestRunner("a")
+			r.Process = func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				return context.Cause(ctx)
+			}
+			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, cause)
+			defer cancel()
+
+			checkErrorIs(t, "Run()", r.Run(ctx), cause)
+			checkEqual(t, "ready items", r.Queue.Snapshot().Ready, []string{"a"})
+		})
+	}
+}
+
+// A goexitLimiter calls runtime.Goexit in When, as a fake that uses t.Fatal does.
+type goexitLimiter struct{ RateLimiter[string] }
+
+func (goexitLimiter) When(string) time.Duration {
+	runtime.Goexit()
+	return 0
+}
+
+func TestGoexitInLimiterKeepsUnfinishedItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("good", "bad")
+		r.Queue.Limiter = goexitLimiter{r.Queue.Limiter}
+		r.BatchSize = 2
+		r.ProcessBatch = alwaysReturn[[]string](ItemErrors[string]{"bad": errTest})
+
+		want := IncompleteError[string]{Remaining: []string{"bad"}, Cause: errGoexit}
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), want)
 	})
 }

@@ -3,7 +3,7 @@ package typedqueue
 import "cmp"
 
 // A schedule holds additions that are due in the future, at most one per item.
-// A scheduled item is not dirty yet, so it needs no entry.
+// Scheduling does not make an item dirty, so it does not create an entry.
 type schedule[T comparable] struct {
 	heap Heap[T, scheduledAdd]
 

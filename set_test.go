@@ -15,8 +15,12 @@ func TestSetOfCollapsesDuplicates(t *testing.T) {
 func TestNilSetIsEmptyAndReadOnly(t *testing.T) {
 	var s Set[string]
 	checkEqual(t, "Len()", s.Len(), 0)
-	checkEqual(t, "Contains(a)", s.Contains("a"), false)
-	checkEqual(t, "Delete(a)", s.Delete("a"), false)
+	if s.Contains("a") {
+		t.Error("Contains(a) = true, want false")
+	}
+	if s.Delete("a") {
+		t.Error("Delete(a) = true, want false")
+	}
 	checkEqual(t, "All()", slices.Collect(s.All()), nil)
 	checkPanics(t, "nil Set", func() { s.Insert("a") })
 }

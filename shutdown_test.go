@@ -155,14 +155,20 @@ func TestShutDownCanBeRepeated(t *testing.T) {
 		for secondName, second := range shutDownMethods {
 			runInBubble(t, firstName+" then "+secondName, func(t *testing.T) {
 				var q Queue[string]
-				checkEqual(t, "ShuttingDown of a new queue", q.ShuttingDown(), false)
+				if q.ShuttingDown() {
+					t.Error("ShuttingDown of a new queue = true, want false")
+				}
 
 				first(&q)
-				checkEqual(t, "ShuttingDown after one call", q.ShuttingDown(), true)
+				if !q.ShuttingDown() {
+					t.Error("ShuttingDown after one call = false, want true")
+				}
 
 				go first(&q)
 				second(&q)
-				checkEqual(t, "ShuttingDown after more calls", q.ShuttingDown(), true)
+				if !q.ShuttingDown() {
+					t.Error("ShuttingDown after more calls = false, want true")
+				}
 			})
 		}
 	}
@@ -302,7 +308,9 @@ func TestWaitIdleReturnsContextError(t *testing.T) {
 			t.Errorf("WaitIdle() = %v, want %v", err, context.DeadlineExceeded)
 		}
 		checkEqual(t, "time of return", elapsed(), time.Minute)
-		checkEqual(t, "ShuttingDown", q.ShuttingDown(), false)
+		if q.ShuttingDown() {
+			t.Error("ShuttingDown = true, want false")
+		}
 	})
 }
 

@@ -115,13 +115,10 @@ func (q *Queue[T]) processingItemsLocked(t instant) []ProcessingItem[T] {
 	return items
 }
 
-// failingItemsLocked returns the failing items that are not certain to be among
-// the results of itemDeadlinesLocked.
 func (q *Queue[T]) failingItemsLocked() []WaitingItem[T] {
-	var items []WaitingItem[T]
+	items := make([]WaitingItem[T], 0, q.stats.Failing)
 	for e := range q.entries.values() {
-		hasDeadline := e.state == stateDelayed && q.phase == phaseOpen
-		if e.history().failures > 0 && !hasDeadline {
+		if e.history().failures > 0 {
 			items = append(items, e.waitingItem(0))
 		}
 	}

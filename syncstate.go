@@ -14,8 +14,8 @@ type syncState[K comparable, V any] struct {
 	mu      sync.Mutex // guards the fields below
 	running bool
 
-	// pending holds the listeners that have not seen the Store yet.
-	pending []*listener[K, V]
+	// newListeners holds the listeners that have not seen the Store yet.
+	newListeners []*listener[K, V]
 
 	// synced reports that every listener has seen this run's initial list.
 	// syncs counts how often it has become true, so that a waiter notices even
@@ -57,27 +57,27 @@ func (s *syncState[K, V]) stop() {
 	s.synced = false
 }
 
-// addPending registers l for the process loop to admit.
-func (s *syncState[K, V]) addPending(l *listener[K, V]) {
+// addNewListener registers l for the process loop to subscribe.
+func (s *syncState[K, V]) addNewListener(l *listener[K, V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.pending = append(s.pending, l)
+	s.newListeners = append(s.newListeners, l)
 	s.synced = false
 	s.hasWork = true
 	s.workWaiter.signal()
 }
 
-// nextPending removes and returns the oldest pending listener, or nil.
-func (s *syncState[K, V]) nextPending() *listener[K, V] {
+// takeNewListener removes and returns the oldest new listener, or nil.
+func (s *syncState[K, V]) takeNewListener() *listener[K, V] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if len(s.pending) == 0 {
+	if len(s.newListeners) == 0 {
 		return nil
 	}
-	l := s.pending[0]
-	s.pending = slices.Delete(s.pending, 0, 1)
+	l := s.newListeners[0]
+	s.newListeners = slices.Delete(s.newListeners, 0, 1)
 	return l
 }
 
@@ -99,12 +99,12 @@ func (s *syncState[K, V]) waitForWork(ctx context.Context) {
 	s.hasWork = false
 }
 
-// markSynced records that all admitted listeners have seen the initial list.
+// markSynced records that all subscribed listeners have seen the initial list.
 func (s *syncState[K, V]) markSynced() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !s.synced && len(s.pending) == 0 {
+	if !s.synced && len(s.newListeners) == 0 {
 		s.synced = true
 		s.syncs++
 		s.progress.broadcast()

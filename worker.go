@@ -11,19 +11,22 @@ var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants toke
 // A worker is one goroutine of a pool. It treats a call to Process as a batch
 // of one.
 type worker[T comparable] struct {
-	*pool[T]
-	dequeueCtx context.Context // done when no more attempts may start
-	callCtx    context.Context // passed to Process and ProcessBatch
-	work       assignment[T]
-	watchdog   *watchdog[T]
+	pool     *pool[T]
+	config   *Runner[T]
+	consumer consumer[T]
+	watchdog *watchdog[T]
 }
 
-func newWorker[T comparable](dequeueCtx, callCtx context.Context, p *pool[T]) *worker[T] {
+func newWorker[T comparable](p *pool[T]) *worker[T] {
 	w := &worker[T]{
-		pool:       p,
-		dequeueCtx: dequeueCtx,
-		callCtx:    callCtx,
-		work:       assignment[T]{maxAttempts: p.MaxAttempts, discarded: p.discarded},
+		pool:   p,
+		config: &p.config,
+		consumer: consumer[T]{
+			queue:       p.config.Queue,
+			batchSize:   p.config.BatchSize,
+			maxAttempts: p.config.MaxAttempts,
+			discards:    p.discards,
+		},
 	}
 	w.watchdog = newWatchdog(w.logSlowCall)
 	return w
@@ -32,75 +35,80 @@ func newWorker[T comparable](dequeueCtx, callCtx context.Context, p *pool[T]) *w
 // run processes items until the run ends.
 func (w *worker[T]) run() {
 	defer w.watchdog.stop()
-
-	catchGoexit(w.loop, func() {
-		// After the abort, run only returns the unfinished items to the queue.
-		// That calls OnDone, which may call Goexit again.
-		w.abort(errGoexit)
-		w.interrupt()
-		w.run()
-	})
+	catchGoexit(w.loop, w.abandon)
 }
 
 func (w *worker[T]) loop() {
-	limit := w.BatchSize
-	if w.RateLimit != nil {
-		limit = 0 // only acquireWithToken may start attempts
-	}
-
-	for {
-		w.Queue.advance(w.dequeueCtx, &w.work, limit)
-		if len(w.work.completed) > 0 {
-			w.report()
-			continue
-		}
-		if len(w.work.inFlight) == 0 && !w.acquire() {
-			return
-		}
+	for w.start() {
 		w.process()
+		w.complete()
+		w.report()
 	}
 }
 
-// acquire blocks until it has started at least one attempt. It reports false if
-// the worker should exit instead.
-func (w *worker[T]) acquire() bool {
-	if w.RateLimit != nil {
-		return w.acquireWithToken()
+// start blocks until the worker has attempts in flight. It reports false if the
+// worker should exit instead.
+func (w *worker[T]) start() bool {
+	switch {
+	case len(w.consumer.inFlight) > 0:
+		return true // complete has already started them
+	case w.config.RateLimit != nil:
+		return w.startWithToken()
+	default:
+		return w.consumer.start(w.pool.dequeueCtx)
 	}
-	return w.Queue.acquire(w.dequeueCtx, &w.work, w.BatchSize)
 }
 
-// acquireWithToken is like acquire but also waits for a token from RateLimit.
+// complete completes the attempts in flight. It may also start the next ones,
+// unless they need a token first.
+func (w *worker[T]) complete() {
+	if w.config.RateLimit != nil {
+		w.consumer.complete()
+	} else {
+		w.consumer.completeAndTryStart(w.pool.dequeueCtx)
+	}
+}
+
+// abandon aborts the run after a callback has called runtime.Goexit, and
+// returns the worker's items to the queue.
+func (w *worker[T]) abandon() {
+	w.pool.abort(errGoexit)
+	w.interrupt()
+	w.consumer.complete()
+	w.report()
+}
+
+// startWithToken is like start but also waits for a token from RateLimit.
 //
 // It takes the token only once an item is ready, and one worker at a time.
 // Otherwise idle workers would each hold a token and later spend them all at
 // once. It dequeues last, so that a waiting item can still be deduplicated,
 // canceled or overtaken.
-func (w *worker[T]) acquireWithToken() bool {
-	w.tokenWaiter <- struct{}{}
-	defer func() { <-w.tokenWaiter }()
+func (w *worker[T]) startWithToken() bool {
+	w.pool.tokenSem <- struct{}{}
+	defer func() { <-w.pool.tokenSem }()
 
-	for len(w.work.inFlight) == 0 {
-		if !w.Queue.acquire(w.dequeueCtx, &w.work, 0) || !w.waitToken() {
-			return false
+	ctx := w.pool.dequeueCtx
+	for w.consumer.waitReady(ctx) && w.waitToken() {
+		if w.consumer.tryStart(ctx) {
+			return true
 		}
-		// If the item has gone, forfeit the token rather than block holding it.
-		w.Queue.advance(w.dequeueCtx, &w.work, w.BatchSize)
+		// The item has gone. Forfeit the token rather than block holding it.
 	}
-	return true
+	return false
 }
 
 // waitToken waits for a token and reports whether it got one. It does not use
 // RateLimit.Wait, which gives up early if the context has a deadline.
 func (w *worker[T]) waitToken() bool {
-	token := w.RateLimit.Reserve()
+	token := w.config.RateLimit.Reserve()
 	delay := token.Delay()
-	if !token.OK() || w.RateLimit.Limit() <= 0 {
+	if !token.OK() || w.config.RateLimit.Limit() <= 0 {
 		token.Cancel()
-		w.abort(errNoTokens)
+		w.pool.abort(errNoTokens)
 		return false
 	}
-	if delay > 0 && !sleep(w.dequeueCtx, delay) {
+	if delay > 0 && !sleep(w.pool.dequeueCtx, delay) {
 		token.Cancel()
 		return false
 	}
@@ -109,25 +117,25 @@ func (w *worker[T]) waitToken() bool {
 
 // process makes one call and sets the result of each attempt.
 func (w *worker[T]) process() {
-	if onGet := w.Queue.OnGet; onGet != nil {
-		for _, at := range w.work.inFlight {
-			onGet(at.item, at.waited)
+	if onGet := w.config.Queue.OnGet; onGet != nil {
+		for _, a := range w.consumer.inFlight {
+			onGet(a.item, a.waited)
 		}
 	}
-	if w.ctx.Err() != nil {
+	if w.pool.runCtx.Err() != nil {
 		w.interrupt()
 		return
 	}
 
-	ctx := w.callCtx
-	if w.Timeout > 0 {
+	ctx := w.pool.callCtx
+	if w.config.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, w.Timeout, w.errTimeout)
+		ctx, cancel = context.WithTimeoutCause(ctx, w.config.Timeout, w.pool.errTimeout)
 		defer cancel()
 	}
 
-	// setResults is covered too, because it calls the methods of the error.
-	w.watchdog.begin(w.work.inFlight[0].item)
+	// setResults runs inside catchPanic because the error's methods may panic.
+	w.watchdog.begin(w.consumer.inFlight[0].item)
 	panicErr := catchPanic(func() {
 		if err := w.call(ctx); err != nil {
 			w.setResults(ctx, err)
@@ -140,94 +148,85 @@ func (w *worker[T]) process() {
 }
 
 func (w *worker[T]) call(ctx context.Context) error {
-	if w.Process != nil {
-		return w.Process(ctx, w.work.inFlight[0].item)
+	if w.config.Process != nil {
+		return w.config.Process(ctx, w.consumer.inFlight[0].item)
 	}
-	return w.ProcessBatch(ctx, w.items())
+	return w.config.ProcessBatch(ctx, w.items())
 }
 
 // items returns the items of the attempts in flight, in a new slice.
 func (w *worker[T]) items() []T {
-	items := make([]T, len(w.work.inFlight))
+	items := make([]T, len(w.consumer.inFlight))
 	for i := range items {
-		items[i] = w.work.inFlight[i].item
+		items[i] = w.consumer.inFlight[i].item
 	}
 	return items
 }
 
-// interrupt sets the results so that the items are requeued without a failure.
+// interrupt sets the results so that the items are retried without a failure.
 func (w *worker[T]) interrupt() {
-	for i := range w.work.inFlight {
-		w.work.inFlight[i].result = result{outcome: outcomeInterrupted}
+	for i := range w.consumer.inFlight {
+		w.consumer.inFlight[i].result = result{outcome: outcomeInterrupted}
 	}
 }
 
 // setResults sets the results for a call with context ctx that returned err.
 func (w *worker[T]) setResults(ctx context.Context, err error) {
-	shared, itemErrs := w.splitError(err)
-	w.logStrayErrors(itemErrs)
+	var itemErrs ItemErrors[T]
+	if w.config.ProcessBatch != nil {
+		itemErrs = make(ItemErrors[T])
+		_, err = extractItemErrors(itemErrs, err)
+		w.logStrayErrors(itemErrs)
+	}
+
 	endedAt := now()
-	jitter := rand.Float64()
-	stopping := w.ctx.Err() != nil && context.Cause(ctx) != w.errTimeout
+	stopping := w.pool.runCtx.Err() != nil
+	interrupted := stopping && context.Cause(ctx) != w.pool.errTimeout
+	batchResult := w.classify(err, interrupted)
+	batchJitter := rand.Float64()
 
-	for i := range w.work.inFlight {
-		at := &w.work.inFlight[i]
-		at.endedAt = endedAt
-		if itemErr := itemErrs[at.item]; itemErr != nil {
-			at.result = itemResult(shared, itemErr)
-			at.jitter = rand.Float64()
+	for i := range w.consumer.inFlight {
+		a := &w.consumer.inFlight[i]
+		a.endedAt = endedAt
+		a.stopping = stopping
+		if itemErr := itemErrs[a.item]; itemErr != nil {
+			a.result = w.classify(joinErrors(itemErr, err), interrupted)
+			a.jitter = rand.Float64()
 		} else {
-			at.result = shared
-			at.jitter = jitter
-			at.batchWide = true
-		}
-
-		if stopping && at.result.outcome == outcomeFailure && !at.result.panicked {
-			at.result.outcome = outcomeInterrupted
-			if w.causedByCancellation(at.result.err) {
-				at.result.err = nil // not worth logging
-			}
+			a.result = batchResult
+			a.jitter = batchJitter
+			a.batchWide = true
 		}
 	}
 }
 
-// splitError separates err into the result that applies to the whole batch and
-// the errors of individual items.
-func (w *worker[T]) splitError(err error) (shared result, itemErrs ItemErrors[T]) {
-	if w.ProcessBatch == nil {
-		return classify(err), nil
-	}
-
-	// A join may contain several ItemErrors, so merge them.
-	itemErrs = make(ItemErrors[T])
-	shared = classifyExcept(err, func(found anyItemErrors) bool {
-		errs, ok := found.(ItemErrors[T])
-		for item, err := range errs {
-			if earlier := itemErrs[item]; earlier != nil {
-				err = errors.Join(earlier, err)
-			}
-			itemErrs[item] = err
+// classify classifies err. An ordinary error does not count as a failure if the
+// call was interrupted, since the item may not be to blame.
+func (w *worker[T]) classify(err error, interrupted bool) result {
+	r := classify(err)
+	if interrupted && r.outcome == outcomeFailure && !r.panicked {
+		r.outcome = outcomeInterrupted
+		if w.causedByCancellation(err) {
+			r.err = nil // not worth logging
 		}
-		return ok
-	})
-	return shared, itemErrs
-}
-
-// itemResult combines the result of a whole batch with the error of one item.
-func itemResult(shared result, itemErr error) result {
-	if shared.outcome == outcomeSuccess && !shared.requeue {
-		return classify(itemErr)
 	}
-	r := classify(itemErr).join(shared)
-	r.err = errors.Join(itemErr, shared.err)
 	return r
 }
 
 // causedByCancellation reports whether err, returned by a call after the run
-// was canceled, merely reflects that cancellation.
+// was canceled, reflects that cancellation and nothing else.
 func (w *worker[T]) causedByCancellation(err error) bool {
-	if w.GracePeriod > 0 && w.callCtx.Err() == nil {
+	if w.config.GracePeriod > 0 && w.pool.callCtx.Err() == nil {
 		return false // the call itself has not been canceled yet
 	}
-	return errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(w.ctx))
+
+	var join interface{ Unwrap() []error }
+	if errors.As(err, &join) {
+		for _, part := range join.Unwrap() {
+			if !w.causedByCancellation(part) {
+				return false
+			}
+		}
+	}
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(w.pool.runCtx))
 }
