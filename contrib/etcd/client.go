@@ -13,37 +13,53 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// ClientConfig returns a configuration for clientv3.New, which you can change, to set TLS for example. The
-// client notices within seconds that a connection is dead, and that etcd is back after an outage. With the
-// default settings of clientv3, both can take minutes. It logs nothing, since it returns all errors.
+const (
+	// requestTimeout bounds requests that a healthy etcd answers immediately.
+	requestTimeout = 5 * time.Second
+
+	// retryInterval is the time between attempts at a request that has failed.
+	retryInterval = time.Second
+)
+
+// ClientConfig returns a configuration for [clientv3.New] under which the
+// client detects a dead connection, and reconnects after an outage, within
+// seconds. With clientv3's defaults both can take minutes. The client's own
+// logging is turned off.
+//
+// The caller may modify the result, for example to set up TLS.
 func ClientConfig(endpoints ...string) clientv3.Config {
-	reconnect := backoff.DefaultConfig
-	reconnect.MaxDelay = 2 * time.Second
+	connect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: requestTimeout}
+	connect.Backoff.MaxDelay = 2 * time.Second
+
 	return clientv3.Config{
 		Endpoints:            endpoints,
-		DialTimeout:          10 * time.Second, // otherwise clientv3.New with a password waits forever
-		DialKeepAliveTime:    10 * time.Second, // the least that gRPC allows
+		DialTimeout:          10 * time.Second, // bounds authentication in clientv3.New
+		DialKeepAliveTime:    10 * time.Second, // gRPC's minimum
 		DialKeepAliveTimeout: 2 * time.Second,
-		DialOptions: []grpc.DialOption{
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}),
-		},
-		Logger: zap.NewNop(),
+		DialOptions:          []grpc.DialOption{grpc.WithConnectParams(connect)},
+		Logger:               zap.NewNop(),
 	}
 }
 
-// reach waits until etcd answers a request for key. If it does not within some seconds, reach returns the
-// reason. Other calls of the client would wait forever, or not say why there is no connection.
-func reach(ctx context.Context, client *clientv3.Client, key string) error {
+// ping waits up to timeout for etcd to respond to a request for key. Any
+// response will do, even an error.
+//
+// It uses gRPC directly because clientv3 reduces every connection problem to
+// "context deadline exceeded", which does not tell an operator what to fix.
+func ping(ctx context.Context, client *clientv3.Client, key string, timeout time.Duration) error {
 	conn := client.ActiveConnection()
-	if conn == nil { // an etcd server in this process
-		return nil
+	if conn == nil {
+		return nil // the server is embedded in this process
 	}
-	asking, cancel := context.WithTimeout(ctx, 5*time.Second)
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err := etcdserverpb.NewKVClient(conn).Range(asking,
-		&etcdserverpb.RangeRequest{Key: []byte(key), CountOnly: true}, grpc.WaitForReady(true))
-	if err == nil || asking.Err() == nil { // it has answered; the next call will return that error too
-		return nil
+
+	req := &etcdserverpb.RangeRequest{Key: []byte(key), CountOnly: true}
+	_, err := etcdserverpb.NewKVClient(conn).Range(ctx, req, grpc.WaitForReady(true))
+	if err != nil && ctx.Err() != nil {
+		endpoints := strings.Join(client.Endpoints(), ", ")
+		return fmt.Errorf("typedqueue: no response from etcd at %s: %w", endpoints, err)
 	}
-	return fmt.Errorf("typedqueue: no answer from etcd at %s: %w", strings.Join(client.Endpoints(), ", "), err)
+	return nil
 }

@@ -1,63 +1,51 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/typedqueue"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Prefixes says where the keys of a Controller are in etcd. None may begin with another.
+const (
+	defaultTTL = 15 * time.Second
+	minTTL     = 2 * time.Second
+
+	// postponeDelay is how long a key waits after a fenced or stale task, which
+	// gives the watches time to deliver the change that caused it.
+	postponeDelay = 100 * time.Millisecond
+
+	// backgroundPriority is for keys that probably need no work.
+	backgroundPriority = -1
+)
+
+// Prefixes locates a controller's keys in etcd. All replicas must use the same
+// Prefixes, and no prefix may begin with another.
 type Prefixes struct {
-	Source  string // the objects
-	Effects string // the results, under the same keys; the controller watches them too
-	Members string // the replicas of this controller, and nothing else
+	// Source holds the objects to reconcile.
+	Source string
+
+	// Effects holds the result for each object, under the same key.
+	Effects string
+
+	// Members holds one key per replica. Only the Controller may write to it.
+	Members string
 }
 
-// A Controller reconciles the objects below a prefix, together with its other replicas. Each
-// replica watches all objects, and works on those that belong to it. Make it with NewController,
-// and set the fields before Run.
-type Controller[V any] struct {
-	// Name identifies the replica. A replica that joins again under the same name gets its keys
-	// back. If another member has this name, Run waits until that has left. If Name is empty, the
-	// replica gets a new name whenever it joins.
-	Name string
-
-	// TTL is how long the lease of the replica lasts if it dies. Then the others take over its
-	// keys. 0 means 15 seconds. TTL is rounded up to whole seconds, and etcd has a minimum of about
-	// 2.
-	TTL time.Duration
-
-	// OnError is called with errors from which Run recovers by itself, such as a lost connection. If it
-	// is nil, they are logged with log/slog: while they go on, fewer and fewer, down to one per minute.
-	OnError func(error)
-
-	// Queue holds the keys of this replica. You can set its fields, such as MaxAttempts, Grace and
-	// OnFailure. RetryOnAdd is set already, so an object that has failed is tried again when it
-	// changes. OnFailure is set too: it logs the first failure of each key, and when a key is given up.
-	// Of the other failures it logs one per minute, with the number of keys that are failing. If you add
-	// a key that belongs to this replica, it is reconciled.
-	Queue typedqueue.RateLimitingQueue[string]
-
-	// Objects holds all objects, including those of other replicas. Run runs it. An object that
-	// could not be decoded has an Err. It is not reconciled, but reported to Queue.OnFailure.
-	Objects *typedqueue.Informer[string, Object[V]]
-
-	prefixes Prefixes
-	effects  *typedqueue.Informer[string, Object[[]byte]]
-	replica  *replica
-	retries  series // the failures of keys that had failed before
-}
-
-// NewController returns a Controller. Make the client with ClientConfig. decode turns the values below
-// prefixes.Source into objects.
-func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode func(value []byte) (V, error)) *Controller[V] {
-	all := []string{prefixes.Source, prefixes.Effects, prefixes.Members}
+// check panics if p is invalid.
+func (p Prefixes) check() {
+	all := []string{p.Source, p.Effects, p.Members}
+	if slices.Contains(all, "") {
+		panic("typedqueue: empty prefix")
+	}
 	for i, a := range all {
 		for j, b := range all {
 			if i != j && strings.HasPrefix(a, b) {
@@ -65,79 +53,221 @@ func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode fun
 			}
 		}
 	}
-	same := func(value []byte) ([]byte, error) { return value, nil }
+}
+
+// A ReconcileFunc brings the effect of a task's key up to date with its object.
+// It must be idempotent. If the replica loses its membership, ctx is canceled
+// with [ErrFenced] as its cause.
+//
+// Its result is interpreted like that of [typedqueue.Runner.Process], with one
+// exception. If it wraps ErrFenced or [ErrStale], or membership was lost during
+// the call, the key is postponed as if by [typedqueue.RetryAfter], and the
+// attempt counts as neither a success nor a failure.
+type ReconcileFunc[V any] func(ctx context.Context, task *Task[V]) error
+
+// A Controller is one replica of a sharded controller. It watches all objects
+// and reconciles those that it owns. Create one with [NewController], and set
+// its fields before calling Run.
+type Controller[V any] struct {
+	// Name identifies the replica. A replica that rejoins under the same name
+	// gets the same keys back. If the name is in use, Run waits for that member
+	// to leave. If empty, a new name is generated on every join.
+	Name string
+
+	// TTL is the lifetime of the replica's lease: about how long its keys go
+	// unattended after a crash. It is rounded up to whole seconds, and to at
+	// least two. Zero means 15 seconds.
+	TTL time.Duration
+
+	// Runner configures the workers, with fields such as Workers, MaxAttempts
+	// and GracePeriod. Its Logger also receives changes of membership and errors
+	// from etcd. Leave Queue, Process and ProcessBatch nil.
+	Runner typedqueue.Runner[string]
+
+	// Queue holds the keys that await reconciliation. It is paused whenever the
+	// replica is not a member. Callers may add keys; those that another replica
+	// owns are dropped. NewController sets RetryOnAdd, so that a change to a
+	// failing object ends its backoff.
+	//
+	// The queue's GroupBy and Limiter must not call the Controller's methods.
+	Queue typedqueue.RateLimitingQueue[string]
+
+	// Objects caches all objects, including those of other replicas. Run starts
+	// it and sets its Logger. An object that cannot be decoded is reported as a
+	// terminal failure instead of being reconciled.
+	Objects *typedqueue.Informer[string, Object[V]]
+
+	client   *clientv3.Client
+	prefixes Prefixes
+	effects  *typedqueue.Informer[string, Object[[]byte]]
+	replica  *replica
+	running  atomic.Bool
+}
+
+// NewController returns a Controller for the objects under prefixes.Source,
+// which it parses with decode. The client should be configured with
+// [ClientConfig]. NewController panics if client or decode is nil, or if a
+// prefix is empty or begins with another.
+func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode DecodeFunc[V]) *Controller[V] {
+	prefixes.check()
+	raw := func(value []byte) ([]byte, error) { return value, nil }
 	c := &Controller[V]{
-		Objects:  typedqueue.NewInformer(KeyOf[V], Source(client, prefixes.Source, decode)),
+		Objects:  newInformer(client, prefixes.Source, decode),
+		client:   client,
 		prefixes: prefixes,
-		effects:  typedqueue.NewInformer(KeyOf[[]byte], Source(client, prefixes.Effects, same)),
+		effects:  newInformer(client, prefixes.Effects, raw),
 	}
-	c.Objects.Equal = func(old, new Object[V]) bool { return old.Revision == new.Revision }
-	c.effects.Equal = func(old, new Object[[]byte]) bool { return old.Revision == new.Revision }
-	c.Queue.RetryOnAdd, c.Queue.OnFailure = true, c.logFailure
+	c.Queue.RetryOnAdd = true
+	c.replica = newReplica(&c.Queue, c.keys, c.priority)
+
 	typedqueue.FeedFunc(c.Objects, &c.Queue, c.objectChanged)
 	typedqueue.FeedFunc(c.effects, &c.Queue, c.effectChanged)
-	c.replica = &replica{
-		client: client, prefix: prefixes.Members, queue: &c.Queue, keys: c.keys, priority: c.priority, held: map[string]bool{},
-	}
 	return c
 }
 
-// keys returns the keys of all objects and effects. Most keys are there twice.
-func (c *Controller[V]) keys() []string {
-	return append(c.Objects.Store().Keys(), c.effects.Store().Keys()...)
+func newInformer[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) *typedqueue.Informer[string, Object[V]] {
+	informer := typedqueue.NewInformer(KeyOf[V], Source(client, prefix, decode))
+	informer.Equal = func(old, new Object[V]) bool { return old.Revision == new.Revision }
+	return informer
 }
 
-// priority returns the priority of a key that this replica takes over. Most have an effect that is up to
-// date. What has changed does not wait for them.
-func (c *Controller[V]) priority(key string) int {
-	if c.upToDate(key) {
-		return -1
+var errAlreadyRunning = errors.New("typedqueue: controller is already running")
+
+// Run joins the group and reconciles this replica's keys. It calls reconcile
+// when the replica gains a key, when the key's object changes or is deleted,
+// and when its effect is deleted or turns out to be older than the object. If
+// the replica loses its membership, Run keeps trying to rejoin.
+//
+// Run stops and returns as [typedqueue.Runner.Run] does, and leaves the group
+// after the last task has ended. It may then be called again. To stop during an
+// outage, cancel ctx: after Queue.ShutDown, Run waits to finish the ready keys.
+//
+// Run returns an error if the Controller is already running. It panics if
+// reconcile is nil, TTL is negative or Runner is invalid.
+func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) error {
+	switch {
+	case reconcile == nil:
+		panic("typedqueue: nil reconcile function")
+	case c.TTL < 0:
+		panic("typedqueue: negative Controller.TTL")
+	case c.Runner.Queue != nil || c.Runner.Process != nil || c.Runner.ProcessBatch != nil:
+		panic("typedqueue: Controller.Runner must not set Queue, Process or ProcessBatch")
 	}
-	return 0
-}
-
-// upToDate reports whether the effect of key is not older than its object, or neither exists.
-func (c *Controller[V]) upToDate(key string) bool {
-	object, exists := c.Objects.Store().Get(key)
-	effect, done := c.effects.Store().Get(key)
-	return exists == done && effect.Revision >= object.Revision
-}
-
-// objectChanged returns the key to add when an object has changed: its own, if it belongs to this
-// replica.
-func (c *Controller[V]) objectChanged(key string, _ Object[V]) []string {
-	if !c.Owns(key) {
-		return nil
+	if !c.running.CompareAndSwap(false, true) {
+		return errAlreadyRunning
 	}
-	return []string{key}
-}
+	defer c.running.Store(false)
 
-// effectChanged is objectChanged for an effect. An effect written by Commit is newer than its object,
-// so it causes no other task. One that is not up to date does, because a task may have read an effect
-// that was out of date.
-func (c *Controller[V]) effectChanged(key string, _ Object[[]byte]) []string {
-	if c.upToDate(key) || !c.Owns(key) {
-		return nil
+	logger := cmp.Or(c.Runner.Logger, slog.With("queue", c.prefixes.Source))
+	c.Objects.Logger = logger
+	c.effects.Logger = logger
+
+	informers := append([]typedqueue.Runnable{c.Objects, c.effects}, c.Runner.Informers...)
+	coord := &coordinator{
+		client:    c.client,
+		prefix:    c.prefixes.Members,
+		name:      c.Name,
+		ttl:       max(cmp.Or(c.TTL, defaultTTL), minTTL),
+		logger:    logger,
+		informers: informers,
+		replica:   c.replica,
 	}
-	return []string{key}
+
+	runner := c.Runner
+	runner.Queue = &c.Queue
+	runner.Logger = logger
+	runner.Informers = append([]typedqueue.Runnable{coord}, informers...)
+	runner.Process = func(ctx context.Context, key string) error {
+		return c.process(ctx, key, reconcile)
+	}
+	return runner.Run(ctx)
 }
 
-// Members returns the names of all replicas in order, or nil if this one is not a member.
-func (c *Controller[V]) Members() []string { return c.replica.members() }
+// process makes one attempt on key. The queue records a success only if
+// reconcile ran and succeeded while the replica was a member.
+func (c *Controller[V]) process(ctx context.Context, key string, reconcile ReconcileFunc[V]) error {
+	m, epoch, err := c.replica.acquire(key)
+	if err != nil {
+		// The queue ignores this result if acquire has canceled the key.
+		return typedqueue.RetryAfter(postponeDelay, err)
+	}
+	defer c.replica.release(key)
 
-// Owns reports whether key belongs to this replica.
-func (c *Controller[V]) Owns(key string) bool { return c.replica.owns(key) }
+	task := c.newTask(key, m, epoch)
+	defer task.ended.Store(true)
+	if err := task.Object.Err; err != nil {
+		return typedqueue.Terminal(fmt.Errorf("typedqueue: decode %q: %w", key, err))
+	}
 
-// Stats are the gauges and counters of a replica at one moment. Controller.Queue has its own.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stop := context.AfterFunc(m.ctx, func() { cancel(ErrFenced) })
+	defer stop()
+
+	err = reconcile(ctx, task)
+	switch {
+	case errors.Is(err, ErrFenced), errors.Is(err, ErrStale):
+		return typedqueue.RetryAfter(postponeDelay, err)
+	case m.ctx.Err() != nil:
+		// Even a nil result may only mean that reconcile was cut short.
+		return typedqueue.RetryAfter(postponeDelay, errNotMember)
+	}
+	return err
+}
+
+func (c *Controller[V]) newTask(key string, m *membership, epoch int64) *Task[V] {
+	object, _ := c.Objects.Store().Get(key)
+	effect, _ := c.effects.Store().Get(key)
+	return &Task[V]{
+		Key:      key,
+		Object:   object,
+		Effect:   effect,
+		Member:   m.name,
+		Lease:    m.lease,
+		Epoch:    epoch,
+		client:   c.client,
+		prefixes: c.prefixes,
+		joinedAt: m.joinedAt,
+	}
+}
+
+// Members returns the sorted names of all members, or nil if this replica is
+// not a member.
+func (c *Controller[V]) Members() []string {
+	return c.replica.members()
+}
+
+// Owns reports whether this replica is a member and owns key.
+func (c *Controller[V]) Owns(key string) bool {
+	return c.replica.owns(key)
+}
+
+// Stats describes a replica's place in the group at one point in time. For the
+// work itself, see the Stats of [Controller.Queue].
 type Stats struct {
-	Members int    // replicas, or 0 if this one is not a member now
-	Owned   int    // objects that belong to this replica
-	Lost    uint64 // how often this replica has ceased to be a member before Run ended
+	// Members is the size of the group, or zero if the replica is not a member.
+	Members int
+
+	// Owned is the number of objects that the replica owns.
+	Owned int
+
+	// Blocked is the number of keys that wait, outside the queue, for their
+	// previous owner to hand them off.
+	Blocked int
+
+	// Lost counts the times that the replica has lost its membership. Leaving
+	// at the end of Run does not count.
+	Lost uint64
 }
 
-// Stats returns the Stats of this replica. It looks at all keys.
+// Stats returns the replica's gauges and counters. It takes time proportional
+// to the number of objects.
 func (c *Controller[V]) Stats() Stats {
-	s := Stats{Members: len(c.Members()), Lost: c.replica.lost.Load()}
+	s := Stats{
+		Members: len(c.Members()),
+		Blocked: c.replica.numBlocked(),
+		Lost:    c.replica.lost.Load(),
+	}
 	for _, key := range c.Objects.Store().Keys() {
 		if c.Owns(key) {
 			s.Owned++
@@ -146,65 +276,43 @@ func (c *Controller[V]) Stats() Stats {
 	return s
 }
 
-// Run calls reconcile for each object that belongs to this replica: once at the beginning, whenever
-// it has changed or been deleted, and whenever its effect has been deleted or is older than the
-// object. Up to workers calls run at a time. What reconcile returns has the same meaning as for
-// typedqueue.RateLimitingQueue.Run, but ErrFenced and ErrStale do not count as failures. When the
-// lease of the replica ends, the context of reconcile is canceled, with ErrFenced as its cause.
-//
-// Run returns context.Cause(ctx) when ctx is done, and nil when Queue is shut down and empty.
-// Before that it waits for the running calls, and leaves the members. After that it can be called
-// again, unless Queue is shut down.
-func (c *Controller[V]) Run(ctx context.Context, workers int, reconcile func(ctx context.Context, task *Task[V]) error) error {
-	if workers < 1 || reconcile == nil {
-		panic("typedqueue: Run needs at least one worker and a reconcile function")
-	}
-	c.replica.name, c.replica.ttl, c.replica.onError = c.Name, c.TTL, c.OnError
-	if c.OnError == nil {
-		c.replica.onError = c.logError
-	}
-	c.Objects.OnError, c.effects.OnError = c.replica.onError, c.replica.onError
-	if c.TTL == 0 {
-		c.replica.ttl = 15 * time.Second
-	}
-	var member sync.WaitGroup
-	defer member.Wait()
-	joined, leave := context.WithCancel(context.WithoutCancel(ctx)) // the running calls need the lease
-	defer leave()
-	member.Go(func() {
-		if c.Objects.WaitSynced(joined) == nil && c.effects.WaitSynced(joined) == nil {
-			c.replica.run(joined)
-		}
-	})
-	return c.Queue.RunController(ctx, workers, func(ctx context.Context, key string) error {
-		return c.reconcile(ctx, key, reconcile)
-	}, c.Objects, c.effects)
-}
-
-// reconcile calls f for key if the replica may work on it.
-func (c *Controller[V]) reconcile(ctx context.Context, key string, f func(context.Context, *Task[V]) error) error {
-	m, epoch, ok := c.replica.take(key)
-	if !ok {
+// objectChanged returns the keys to enqueue after a change to key's object.
+func (c *Controller[V]) objectChanged(key string, _ Object[V]) []string {
+	if !c.Owns(key) {
 		return nil
 	}
-	defer c.replica.release(key)
-	t := &Task[V]{
-		Key: key, Member: m.name, Lease: m.lease, Epoch: epoch,
-		client: c.replica.client, memberKey: c.prefixes.Members + m.name, joined: m.created,
-		source: c.prefixes.Source + key, effectKey: c.prefixes.Effects + key,
+	return []string{key}
+}
+
+// effectChanged returns the keys to enqueue after a change to key's effect. A
+// task's own commit normally needs no further task. But if the effect arrives
+// after a newer object, the task for that object saw an outdated effect.
+func (c *Controller[V]) effectChanged(key string, _ Object[[]byte]) []string {
+	if !c.Owns(key) || c.upToDate(key) {
+		return nil
 	}
-	defer t.over.Store(true)
-	t.Object, _ = c.Objects.Store().Get(key)
-	t.Effect, _ = c.effects.Store().Get(key)
-	if t.Object.Err != nil {
-		return typedqueue.Terminal(fmt.Errorf("typedqueue: decode %q: %w", key, t.Object.Err))
+	return []string{key}
+}
+
+// keys returns every key that has an object or an effect. An effect without an
+// object is how a new owner learns of a deletion that was never reconciled.
+func (c *Controller[V]) keys() typedqueue.Set[string] {
+	return typedqueue.SetOf(slices.Concat(c.Objects.Store().Keys(), c.effects.Store().Keys())...)
+}
+
+// priority returns the priority of a key that the replica has gained. Most such
+// keys are up to date, and real changes should not wait behind them.
+func (c *Controller[V]) priority(key string) int {
+	if c.upToDate(key) {
+		return backgroundPriority
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(m.ctx, func() { cancel(ErrFenced) })()
-	err := f(ctx, t)
-	if errors.Is(err, ErrFenced) || errors.Is(err, ErrStale) || m.ctx.Err() != nil {
-		return nil // there will be another task for the key, here or in another replica
-	}
-	return err
+	return 0
+}
+
+// upToDate reports whether key's effect is at least as new as its object, or
+// neither exists.
+func (c *Controller[V]) upToDate(key string) bool {
+	object, hasObject := c.Objects.Store().Get(key)
+	effect, hasEffect := c.effects.Store().Get(key)
+	return hasObject == hasEffect && effect.Revision >= object.Revision
 }

@@ -1,9 +1,15 @@
-// Package etcd lets several replicas of a controller share their keys through etcd. Each key
-// belongs to one replica at a time. When a replica joins, leaves or dies, the others take over
-// the keys that have to move.
+// Package etcd shards the work of a controller across replicas that coordinate
+// through etcd. Each key is owned by one replica at a time. When a replica
+// joins, leaves or crashes, only the keys that it gains or loses change owner.
 //
-//   - [Controller] does all of this. It needs a function that reconciles one key.
-//   - [Task] is what that function gets: a key, its object, and a way to write to etcd that
-//     fails once the key may belong to another replica.
-//   - [Source] lists and watches a prefix of etcd for a typedqueue.Informer.
+// A [Controller] watches objects under one prefix and calls a reconcile
+// function for those that its replica owns. The function receives a [Task], and
+// uses [Task.Commit] to record its result, called the object's effect, under a
+// second prefix.
+//
+// A replica is a member of the group for as long as it holds an etcd lease.
+// Without membership its queue is paused and etcd rejects its commits.
+//
+// To watch a prefix without sharding, pass a [Source] to
+// [typedqueue.NewInformer].
 package etcd

@@ -1,356 +1,270 @@
 package etcd
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"example.com/typedqueue"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var errLost = errors.New("typedqueue: the lease of this replica has ended")
-
-// A replica knows which keys it owns, and on which of them it may start to work. It adds keys to
-// queue when that changes.
-type replica struct {
-	client *clientv3.Client
-	prefix string // of the members' keys
-	name   string // if it is empty, the ID of the lease is the name
-	ttl    time.Duration
-	queue  *typedqueue.RateLimitingQueue[string]
-	jobs   typedqueue.RateLimitingQueue[job]
-
-	lease clientv3.LeaseID // the last one, unless it is known to have ended; only beMember and leave use it
-
-	onError  func(error)
-	keys     func() []string      // returns all keys, including those of other replicas
-	priority func(key string) int // of a key that the replica takes over
-
-	mu         sync.Mutex      // guards everything below, and the fields of membership that say so
-	membership *membership     // nil while it is not a member
-	held       map[string]bool // the keys that it is working on
-	blocked    map[string]bool // keys that it owns, but that have to wait for another member
-
-	lost   atomic.Uint64 // memberships that ended before run did
-	errors series        // that onError has logged
-}
-
-// A job is what a replica does besides working on keys.
-type job string
-
-const (
-	beMember    job = "be a member"
-	writeReport job = "report to the other members"
+// Reasons why a membership ends.
+var (
+	errLeaseExpired = errors.New("typedqueue: etcd lease was not renewed in time")
+	errKeyDeleted   = errors.New("typedqueue: member key was deleted")
 )
 
-// A membership lasts from joining until the lease ends.
+// Reasons why a key cannot be acquired.
+var (
+	errNotMember = errors.New("typedqueue: replica is not a member")
+	errNotOwner  = errors.New("typedqueue: key is owned by another replica")
+	errBlocked   = errors.New("typedqueue: key has not been handed off yet")
+)
+
+// A membership lasts from joining the group until leaving it or losing the lease.
 type membership struct {
-	name    string
-	lease   clientv3.LeaseID
-	created int64 // the revision at which its key was created
-	ctx     context.Context
-	end     context.CancelCauseFunc
+	name     string
+	lease    clientv3.LeaseID
+	joinedAt int64 // the revision at which the member key was created
 
-	view     *view     // guarded by replica.mu
-	deadline time.Time // guarded by replica.mu; the lease lasts at least until then
-	reported report    // guarded by replica.mu; the last one that was written
-	revision int64     // that of the last report; only writeReport uses it
+	// ctx is done when the membership has ended; see replica.end.
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	// reportDue signals that a new report may be needed. Its capacity is one.
+	reportDue chan struct{}
+
+	// These are guarded by replica.mu.
+	view     *view
+	deadline time.Time // the lease is known to last until then
 }
 
-// run keeps the replica a member until ctx is done. If its lease ends, it joins again.
-func (r *replica) run(ctx context.Context) {
-	r.jobs.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[job](50*time.Millisecond, time.Second)
-	r.jobs.OnFailure = func(f typedqueue.Failure[job]) { r.onError(f.Err) }
-	r.jobs.Add(beMember)
-	_ = r.jobs.Run(ctx, 2, func(ctx context.Context, j job) error {
-		if j == beMember {
-			return r.beMember(ctx)
-		}
-		return r.writeReport()
-	})
-	_ = r.leave(context.WithoutCancel(ctx)) // after an error, the lease ends by itself
+func (m *membership) requestReport() {
+	select {
+	case m.reportDue <- struct{}{}:
+	default:
+	}
 }
 
-// leave ends the last lease, which also deletes the key of the member.
-func (r *replica) leave(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	if r.lease != 0 {
-		if _, err := r.client.Revoke(ctx, r.lease); err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			return fmt.Errorf("typedqueue: end the last lease: %w", err)
-		}
-	}
-	r.lease = 0
-	return nil
+// A replica applies the handoff protocol to a queue: it enqueues the keys that
+// it gains, decides whether a worker may start on a key, and pauses the queue
+// while it is not a member. It does no I/O; a coordinator connects it to etcd.
+type replica struct {
+	queue    *typedqueue.RateLimitingQueue[string]
+	keys     func() typedqueue.Set[string] // all keys, whoever owns them
+	priority func(key string) int          // for a key that has been gained
+
+	lost atomic.Uint64 // Stats.Lost
+
+	// mu guards the fields below. It is locked before the queue's own mutex.
+	mu      sync.Mutex
+	current *membership            // nil while not a member
+	resume  func()                 // ends the pause that lasts while current is nil
+	held    typedqueue.Set[string] // keys with a task, even of an earlier membership
+	blocked typedqueue.Set[string] // keys removed from the queue until their handoff
 }
 
-// beMember joins the members and returns when the membership has ended.
-func (r *replica) beMember(ctx context.Context) error {
-	if err := reach(ctx, r.client, r.prefix); err != nil {
-		return err
+func newReplica(
+	queue *typedqueue.RateLimitingQueue[string],
+	keys func() typedqueue.Set[string],
+	priority func(key string) int,
+) *replica {
+	return &replica{
+		queue:    queue,
+		keys:     keys,
+		priority: priority,
+		resume:   queue.Pause(),
+		held:     typedqueue.SetOf[string](),
+		blocked:  typedqueue.SetOf[string](),
 	}
-	if err := r.leave(ctx); err != nil { // after an outage, etcd renews all leases
-		return err
-	}
-	asked := time.Now() // the lease may have begun then, so do not join if there is little left of it
-	joining, cancel := context.WithTimeout(ctx, r.ttl/2)
-	defer cancel()
-	lease, err := r.client.Grant(joining, int64(math.Ceil(r.ttl.Seconds())))
-	if err != nil {
-		return fmt.Errorf("typedqueue: get a lease: %w", err)
-	}
-	r.lease = lease.ID
-	ttl := time.Duration(lease.TTL) * time.Second
-	m := &membership{name: cmp.Or(r.name, fmt.Sprintf("%016x", int64(lease.ID))), lease: lease.ID, deadline: asked.Add(ttl)}
-	m.ctx, m.end = context.WithCancelCause(ctx)
-	defer m.end(nil)
-	alive, err := r.client.KeepAlive(m.ctx, lease.ID)
-	if err != nil {
-		return fmt.Errorf("typedqueue: keep the lease alive: %w", err)
-	}
-	if err := r.join(joining, m); err != nil {
-		return err
-	}
-	r.jobs.Forget(beMember)
-	var watching sync.WaitGroup
-	watching.Go(func() { m.end(r.followMembers(m)) })
-	m.end(r.watchLease(m, alive, ttl))
-	watching.Wait()
-	if ctx.Err() == nil {
-		r.lost.Add(1)
-	}
+}
+
+// acquire marks key, which a worker has dequeued, as held until release. It
+// returns the membership and the epoch under which the task runs.
+//
+// If key is blocked or not owned, acquire cancels it in the queue, so that the
+// attempt counts as neither a success nor a failure. Doing so under r.mu ensures
+// that it cannot cancel the Add that follows a later change to the view.
+func (r *replica) acquire(key string) (m *membership, epoch int64, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.membership = nil
-	return context.Cause(m.ctx)
-}
 
-// join creates the key of m. The same transaction reads the keys of all members, so that the
-// view begins at the revision at which m joins.
-func (r *replica) join(ctx context.Context, m *membership) error {
-	r.mu.Lock()
-	m.reported = newReport(0, r.held) // calls of an earlier membership may still be running
-	r.mu.Unlock()
-	key := r.prefix + m.name
-	joined, err := r.client.Txn(ctx).
-		If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-		Then(clientv3.OpPut(key, m.reported.encode(), clientv3.WithLease(m.lease)), clientv3.OpGet(r.prefix, clientv3.WithPrefix())).
-		Commit()
-	if err != nil {
-		return fmt.Errorf("typedqueue: join the members: %w", err)
-	}
-	if !joined.Succeeded {
-		return fmt.Errorf("typedqueue: join the members: there is a member %q already", m.name)
-	}
-	m.created, m.revision = joined.Header.Revision, joined.Header.Revision
-	r.begin(m, joined.Responses[1].GetResponseRange().Kvs)
-	return nil
-}
-
-// begin makes m the membership. kvs are the keys of all members.
-func (r *replica) begin(m *membership, kvs []*mvccpb.KeyValue) {
-	members := map[string]member{}
-	for _, kv := range kvs {
-		members[strings.TrimPrefix(string(kv.Key), r.prefix)] = newMember(kv.CreateRevision, kv.Value)
-	}
-	m.view = newView(m.name, m.created, members, placementOf)
-	r.mu.Lock()
-	r.membership, r.blocked = m, map[string]bool{}
-	r.mu.Unlock()
-	r.jobs.Add(writeReport) // a key that m reported at first may have been released
-	r.addGained(m.name, epoch{owner: func(string) string { return "" }}, m.view.now())
-}
-
-// addGained adds the keys that belong to the member name now, and did not before.
-func (r *replica) addGained(name string, before, now epoch) {
-	for _, key := range r.keys() {
-		if now.owner(key) == name && before.owner(key) != name {
-			r.queue.AddWithPriority(key, r.priority(key))
-		}
-	}
-}
-
-// followMembers keeps the view up to date. It must not miss a change, so when it returns, the
-// membership has to end.
-func (r *replica) followMembers(m *membership) error {
-	return follow(m.ctx, r.client, r.prefix, m.created, func(events []*clientv3.Event) error {
-		return r.apply(m, events)
-	})
-}
-
-// apply updates the view after changes of the members' keys. It adds the keys that m gains, and
-// those that may no longer be blocked.
-func (r *replica) apply(m *membership, events []*clientv3.Event) error {
-	r.mu.Lock()
-	before := m.view.now()
-	for _, e := range events {
-		name := strings.TrimPrefix(string(e.Kv.Key), r.prefix)
-		if e.Type == clientv3.EventTypePut {
-			m.view.put(e.Kv.ModRevision, name, newMember(e.Kv.CreateRevision, e.Kv.Value))
-		} else {
-			m.view.deleted(e.Kv.ModRevision, name)
-		}
-	}
-	now := m.view.now()
-	lost := m.view.members[m.name].created != m.created
-	blocked := slices.Collect(maps.Keys(r.blocked))
-	clear(r.blocked)
-	r.mu.Unlock()
-	if lost {
-		return errLost
-	}
-	for _, key := range blocked {
-		r.queue.AddWithPriority(key, r.priority(key))
-	}
-	if now.from != before.from {
-		r.jobs.Add(writeReport)
-		r.addGained(m.name, before, now)
-	}
-	return nil
-}
-
-// watchLease keeps the deadline of m up to date. It ends m when the deadline has passed or the
-// lease has ended, which closes alive.
-func (r *replica) watchLease(m *membership, alive <-chan *clientv3.LeaseKeepAliveResponse, ttl time.Duration) error {
-	end := time.AfterFunc(time.Until(m.deadline), func() { m.end(errLost) })
-	defer end.Stop()
-	look := time.NewTicker(ttl / 6)
-	defer look.Stop()
-	for {
-		select {
-		case _, ok := <-alive:
-			if !ok {
-				return errLost
-			}
-		case <-look.C:
-			r.lookAtLease(m, ttl/6)
-			end.Reset(time.Until(m.deadline))
-		}
-	}
-}
-
-// lookAtLease asks etcd how long the lease of m will last. It counts that time from before the
-// request, since the process may be paused before it reads the answer.
-func (r *replica) lookAtLease(m *membership, timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(m.ctx, timeout)
-	defer cancel()
-	asked := time.Now()
-	lease, err := r.client.TimeToLive(ctx, m.lease)
-	if err != nil {
-		return
-	}
-	r.errors.end()
-	left := time.Duration(min(lease.TTL, lease.GrantedTTL)) * time.Second // a new leader may grant more once
-	r.mu.Lock()
-	if deadline := asked.Add(left); deadline.After(m.deadline) {
-		m.deadline = deadline
-	}
-	r.mu.Unlock()
-	// This tells the watches the current revision. Otherwise a watch without events for a long time
-	// could not resume after a lost connection, because etcd has compacted the last revision it
-	// knows.
-	_ = r.client.RequestProgress(clientv3.WithRequireLeader(ctx))
-}
-
-// writeReport writes a report if the other members need a new one.
-func (r *replica) writeReport() error {
-	r.mu.Lock()
-	m := r.membership
-	if m == nil {
-		r.mu.Unlock()
-		return nil
-	}
-	next := m.view.report(r.held)
-	news := m.view.isNews(m.reported, next)
-	r.mu.Unlock()
-	if !news {
-		return nil
-	}
-	key := r.prefix + m.name
-	written, err := r.client.Txn(m.ctx).
-		If(clientv3.Compare(clientv3.ModRevision(key), "=", m.revision)). // so that an older report cannot overwrite this one
-		Then(clientv3.OpPut(key, next.encode(), clientv3.WithLease(m.lease))).
-		Else(clientv3.OpGet(key)).
-		Commit()
+	m = r.current
 	switch {
-	case m.ctx.Err() != nil:
-		return nil
-	case err != nil:
-		return fmt.Errorf("typedqueue: report to the members: %w", err)
-	case written.Succeeded:
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		m.reported, m.revision = next, written.Header.Revision
-		return nil
-	}
-	if kvs := written.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 && kvs[0].CreateRevision == m.created {
-		m.revision = kvs[0].ModRevision // an earlier attempt that returned an error did succeed
-		return typedqueue.RequeueAfter(0)
-	}
-	m.end(errLost)
-	return nil
-}
-
-// take makes the replica hold key until release, if it may work on it. If it must wait for another
-// member, the key is added to the queue again later.
-func (r *replica) take(key string) (m *membership, epoch int64, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m = r.membership
-	switch {
-	case m == nil || m.ctx.Err() != nil || !m.view.owns(key):
-		return nil, 0, false
-	case m.expired():
-		m.end(errLost)
-		return nil, 0, false
+	case m == nil:
+		return nil, 0, errNotMember
+	case hasPassed(m.deadline):
+		// After the process was suspended, workers may run before timers do.
+		r.endLocked(m, errLeaseExpired)
+		return nil, 0, errNotMember
+	case !m.view.owns(key):
+		r.queue.Cancel(key)
+		return nil, 0, errNotOwner
 	case m.view.blocked(key):
-		r.blocked[key] = true
-		return nil, 0, false
+		r.queue.Cancel(key)
+		r.blocked.Insert(key)
+		return nil, 0, errBlocked
 	}
-	r.held[key] = true
-	return m, m.view.now().from, true
+	r.held.Insert(key)
+	return m, m.view.currentEpoch().start, nil
 }
 
-// expired reports whether the lease may have ended. It also asks the wall clock, because the
-// monotonic clock stops while a machine is suspended.
-func (m *membership) expired() bool {
-	now := time.Now()
-	return !now.Before(m.deadline) || !now.Round(0).Before(m.deadline.Round(0))
+// hasPassed reports whether deadline has passed by either the monotonic or the
+// wall clock. The former may stop while the machine is asleep.
+func hasPassed(deadline time.Time) bool {
+	return time.Until(deadline) <= 0 || time.Until(deadline.Round(0)) <= 0
 }
 
+// release undoes acquire.
 func (r *replica) release(key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.held, key)
-	if m := r.membership; m != nil && (!m.view.owns(key) || len(m.reported.Holds) > 0) {
-		r.jobs.Add(writeReport)
+
+	r.held.Delete(key)
+	if m := r.current; m != nil && !m.view.owns(key) {
+		m.requestReport() // the new owner is waiting
 	}
 }
 
-// members returns the names of the members, or nil if the replica is not one.
+// begin makes m the current membership, resumes the queue and enqueues all the
+// keys that m owns.
+func (r *replica) begin(m *membership) {
+	r.mu.Lock()
+	r.current = m
+	r.resume()
+	first := m.view.currentEpoch()
+	r.mu.Unlock()
+
+	m.requestReport() // keys may have been released since initialReport
+	r.enqueueGained(m.name, newPlacement(nil), first.ownerOf)
+}
+
+// end ends m and pauses the queue. It has no effect if m has already ended.
+func (r *replica) end(m *membership, cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.endLocked(m, cause)
+}
+
+func (r *replica) endLocked(m *membership, cause error) {
+	if r.current != m {
+		return
+	}
+
+	// Pause before canceling the tasks, so that their workers dequeue no more.
+	r.current = nil
+	r.resume = r.queue.Pause()
+	m.cancel(cause)
+
+	// Blocked keys are unfinished work too, and should show in the backlog.
+	for key := range r.blocked {
+		r.enqueue(key)
+	}
+	clear(r.blocked)
+}
+
+// apply updates m's view, and enqueues the keys that c unblocks or moves to m.
+func (r *replica) apply(m *membership, c change) {
+	if c.deleted && c.name == m.name {
+		r.end(m, errKeyDeleted)
+		return
+	}
+
+	r.mu.Lock()
+	before := m.view.currentEpoch()
+	m.view.apply(c)
+	after := m.view.currentEpoch()
+	r.unblockLocked(m.view)
+	r.mu.Unlock()
+
+	if after.start != before.start {
+		m.requestReport()
+		r.enqueueGained(m.name, before.ownerOf, after.ownerOf)
+	}
+}
+
+// unblockLocked enqueues the blocked keys that have been handed off, and forgets
+// those that have moved on to another member.
+func (r *replica) unblockLocked(v *view) {
+	for key := range r.blocked {
+		switch {
+		case !v.owns(key):
+			r.blocked.Delete(key)
+		case !v.blocked(key):
+			r.blocked.Delete(key)
+			r.enqueue(key)
+		}
+	}
+}
+
+// enqueueGained enqueues the keys that have moved to the named member. It visits
+// every key, so it runs without r.mu.
+func (r *replica) enqueueGained(name string, before, after placement) {
+	for key := range r.keys() {
+		if before(key) != name && after(key) == name {
+			r.enqueue(key)
+		}
+	}
+}
+
+func (r *replica) enqueue(key string) {
+	r.queue.AddWithPriority(key, r.priority(key))
+}
+
+// initialReport returns the report to join with. It lists the keys whose tasks
+// have outlived an earlier membership.
+func (r *replica) initialReport() report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return newReport(0, r.held)
+}
+
+// nextReport returns m's current report, and whether it must replace last.
+func (r *replica) nextReport(m *membership, last report) (next report, changed bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return m.view.nextReport(last, r.held)
+}
+
+// extendDeadline records that m's lease lasts at least until deadline.
+func (r *replica) extendDeadline(m *membership, deadline time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if deadline.After(m.deadline) {
+		m.deadline = deadline
+	}
+}
+
+// timeToLive returns how much longer m's lease is known to last.
+func (r *replica) timeToLive(m *membership) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Until(m.deadline)
+}
+
 func (r *replica) members() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.membership == nil {
+
+	if r.current == nil {
 		return nil
 	}
-	return slices.Clone(r.membership.view.now().members)
+	return slices.Clone(r.current.view.currentEpoch().members)
 }
 
-// owns reports whether the replica owns key.
 func (r *replica) owns(key string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.membership != nil && r.membership.view.owns(key)
+	return r.current != nil && r.current.view.owns(key)
+}
+
+func (r *replica) numBlocked() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.blocked.Len()
 }

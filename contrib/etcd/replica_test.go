@@ -3,227 +3,230 @@ package etcd
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"example.com/typedqueue"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"github.com/google/go-cmp/cmp"
 )
 
-// joinAlone returns a replica that has joined as "me" at revision 10, alone. There are 100 keys.
-func joinAlone(t *testing.T) (*replica, *membership) {
-	r := &replica{
-		prefix: "/m/", held: map[string]bool{}, queue: new(typedqueue.RateLimitingQueue[string]),
-		keys: func() []string { return keys(100) }, priority: func(string) int { return -1 },
+// In these tests, "self" joins an empty group and "peer" may join after it.
+const (
+	selfJoinedAt = 10
+	peerJoinedAt = 11
+)
+
+// While both are members, each owns one of these keys.
+var (
+	selfKey = keyOwnedBy("self")
+	peerKey = keyOwnedBy("peer")
+)
+
+func keyOwnedBy(name string) string {
+	for _, key := range numbered("key", 100) {
+		if OwnerOf(key, []string{"self", "peer"}) == name {
+			return key
+		}
 	}
-	return r, joinAgain(t, r, 10)
+	panic("no key for " + name)
 }
 
-func joinAgain(t *testing.T, r *replica, revision int64) *membership {
-	m := &membership{name: "me", created: revision, deadline: time.Now().Add(time.Hour)}
-	m.ctx, m.end = context.WithCancelCause(t.Context())
-	r.begin(m, []*mvccpb.KeyValue{{Key: []byte("/m/me"), CreateRevision: revision, Value: []byte("{}")}})
+func newTestReplica() *replica {
+	keys := func() typedqueue.Set[string] { return typedqueue.SetOf(selfKey, peerKey) }
+	priority := func(string) int { return backgroundPriority }
+	return newReplica(new(typedqueue.RateLimitingQueue[string]), keys, priority)
+}
+
+// joinAlone makes r the only member.
+func joinAlone(t *testing.T, r *replica) *membership {
+	members := map[string]member{"self": {joinedAt: selfJoinedAt}}
+	m := &membership{
+		name:      "self",
+		joinedAt:  selfJoinedAt,
+		reportDue: make(chan struct{}, 1),
+		view:      newView("self", members, newPlacement),
+		deadline:  time.Now().Add(time.Hour),
+	}
+	m.ctx, m.cancel = context.WithCancelCause(t.Context())
+	r.begin(m)
 	return m
 }
 
-// written returns the event in which a member writes a report.
-func written(name string, created, revision int64, r report) *clientv3.Event {
-	return &clientv3.Event{Type: clientv3.EventTypePut, Kv: &mvccpb.KeyValue{
-		Key: []byte("/m/" + name), CreateRevision: created, ModRevision: revision, Value: []byte(r.encode()),
-	}}
+// peerReport returns the change in which the peer reports holding keys.
+func peerReport(revision int64, keys ...string) change {
+	value := newReport(peerJoinedAt, typedqueue.SetOf(keys...)).encode()
+	return change{revision: revision, name: "peer", member: parseMember(peerJoinedAt, []byte(value))}
 }
 
-// left returns the event in which a member leaves.
-func left(name string, revision int64) *clientv3.Event {
-	return &clientv3.Event{Type: clientv3.EventTypeDelete, Kv: &mvccpb.KeyValue{Key: []byte("/m/" + name), ModRevision: revision}}
-}
-
-func apply(t *testing.T, r *replica, events ...*clientv3.Event) {
+// checkDequeued empties r's queue and checks what it delivered, in any order.
+func checkDequeued(t *testing.T, r *replica, want ...string) {
 	t.Helper()
-	if err := r.apply(r.membership, events); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// ready empties the queue of r and returns what was in it, sorted.
-func ready(r *replica) (ready []string) {
-	for {
-		key, ok := r.queue.TryGet()
-		if !ok {
-			slices.Sort(ready)
-			return ready
-		}
+	got := typedqueue.SetOf[string]()
+	for key, ok := r.queue.TryGet(); ok; key, ok = r.queue.TryGet() {
+		got.Insert(key)
 		r.queue.Done(key)
-		ready = append(ready, key)
+	}
+	if diff := cmp.Diff(typedqueue.SetOf(want...), got); diff != "" {
+		t.Errorf("dequeued keys (-want +got):\n%s", diff)
 	}
 }
 
-// keysOf returns the keys, out of 100, that owner has if these are the members.
-func keysOf(owner string, members ...string) []string {
-	own := slices.DeleteFunc(keys(100), func(key string) bool { return OwnerOf(key, members) != owner })
-	slices.Sort(own)
-	return own
+func checkAcquire(t *testing.T, r *replica, key string, want error) {
+	t.Helper()
+	if _, _, err := r.acquire(key); !errors.Is(err, want) {
+		t.Fatalf("acquire(%q) = %v, want %v", key, err, want)
+	}
 }
 
-func TestGainedKeysAreAdded(t *testing.T) {
-	r, _ := joinAlone(t)
-	for _, step := range []struct {
-		what string
-		do   func()
-		want []string
-	}{
-		{"joins alone", func() {}, keysOf("me", "me")},
-		{"another joins", func() { apply(t, r, written("other", 11, 11, report{})) }, nil},
-		{"the other leaves", func() { apply(t, r, left("other", 12)) }, keysOf("other", "me", "other")},
-		{"joins again", func() { joinAgain(t, r, 13) }, keysOf("me", "me")},
-	} {
-		step.do()
-		if got := ready(r); !slices.Equal(got, step.want) {
-			t.Errorf("%s: added %q, want %q", step.what, got, step.want)
+func TestQueueIsPausedWithoutMembership(t *testing.T) {
+	r := newTestReplica()
+	checkPaused := func(when string, want bool) {
+		t.Helper()
+		if got := r.queue.Stats().Paused; got != want {
+			t.Errorf("%s: Paused = %t, want %t", when, got, want)
 		}
 	}
+	checkPaused("before joining", true)
+
+	first := joinAlone(t, r)
+	checkPaused("after joining", false)
+
+	r.end(first, errLeaseExpired)
+	checkPaused("after losing the lease", true)
+
+	joinAlone(t, r)
+	checkPaused("after rejoining", false)
+
+	r.end(first, errLeaseExpired)
+	checkPaused("after ending the old membership again", false)
 }
 
-func TestBlockedKeysComeBack(t *testing.T) {
-	r, _ := joinAlone(t)
-	key := keysOf("me", "me", "other")[0]
-	apply(t, r, written("other", 11, 11, report{Holds: [][]byte{[]byte(key)}}))
-	ready(r)
-	if _, _, ok := r.take(key); ok {
-		t.Fatal("took a key that another member holds")
-	}
-	apply(t, r, written("other", 11, 12, report{Seen: 11}))
-	if got := ready(r); !slices.Equal(got, []string{key}) {
-		t.Errorf("added %q, want %q", got, key)
-	}
-	if _, epoch, ok := r.take(key); !ok || epoch != 11 {
-		t.Errorf("take of a released key = epoch %d, %v", epoch, ok)
-	}
+func TestReplicaEnqueuesGainedKeys(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	checkDequeued(t, r, selfKey, peerKey)
+
+	r.apply(m, peerReport(peerJoinedAt))
+	checkDequeued(t, r)
+
+	r.apply(m, change{revision: peerJoinedAt + 1, name: "peer", deleted: true})
+	checkDequeued(t, r, peerKey)
+
+	r.end(m, errLeaseExpired)
+	joinAlone(t, r)
+	checkDequeued(t, r, selfKey, peerKey)
 }
 
-// A change does not wait for the keys that a replica takes over, whether they were blocked or not.
-func TestChangesOvertakeGainedKeys(t *testing.T) {
-	r, _ := joinAlone(t)
-	key := keysOf("me", "me", "other")[0]
-	apply(t, r, written("other", 11, 11, report{Holds: [][]byte{[]byte(key)}}))
-	r.take(key)
-	apply(t, r, written("other", 11, 12, report{Seen: 11}))
-	r.queue.Add("changed")
-	if first, _ := r.queue.TryGet(); first != "changed" {
-		t.Errorf("the first of %d keys is %q", r.queue.Len()+1, first)
-	}
-}
+func TestBlockedKeyIsEnqueuedAfterHandoff(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	checkAcquire(t, r, selfKey, errBlocked)
+	checkDequeued(t, r, peerKey)
 
-func TestUpToDate(t *testing.T) {
-	for _, test := range []struct {
-		object, effect int64 // revisions; 0: it does not exist
-		want           bool
-	}{{5, 6, true}, {5, 4, false}, {5, 0, false}, {0, 6, false}, {0, 0, true}} {
-		c := NewController(&clientv3.Client{}, Prefixes{"/s/", "/e/", "/m/"}, func([]byte) (int, error) { return 0, nil })
-		if test.object > 0 {
-			c.Objects.Store().Add(Object[int]{Key: "k", Revision: test.object})
-		}
-		if test.effect > 0 {
-			c.effects.Store().Add(Object[[]byte]{Key: "k", Revision: test.effect})
-		}
-		if got := c.upToDate("k"); got != test.want {
-			t.Errorf("object %d, effect %d: up to date = %v", test.object, test.effect, got)
-		}
+	r.apply(m, peerReport(peerJoinedAt+1))
+	checkDequeued(t, r, selfKey)
+	if _, epoch, err := r.acquire(selfKey); epoch != peerJoinedAt || err != nil {
+		t.Errorf("acquire = epoch %d, %v; want epoch %d, nil", epoch, err, peerJoinedAt)
 	}
 }
 
-func TestUnreadableReportBlocks(t *testing.T) {
-	r, _ := joinAlone(t)
-	e := written("other", 11, 11, report{})
-	e.Kv.Value = []byte("what?")
-	apply(t, r, e)
-	if _, _, ok := r.take(keysOf("me", "me", "other")[0]); ok {
-		t.Error("took a key that another member may hold")
+func TestBlockedKeyReturnsToBacklogWhenMembershipEnds(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	checkAcquire(t, r, selfKey, errBlocked)
+	checkDequeued(t, r, peerKey)
+
+	r.end(m, errLeaseExpired)
+	if ready, blocked := r.queue.Len(), r.numBlocked(); ready != 1 || blocked != 0 {
+		t.Errorf("%d keys are ready and %d blocked, want 1 and 0", ready, blocked)
 	}
 }
 
-func TestExpiredLease(t *testing.T) {
-	for name, deadline := range map[string]time.Time{
-		"by both clocks":    time.Now().Add(-time.Second),
-		"by the wall clock": time.Now().Round(0).Add(-time.Second),
-	} {
+func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	checkAcquire(t, r, selfKey, errBlocked)
+	r.apply(m, peerReport(peerJoinedAt+1))
+
+	const want = "changed"
+	r.queue.Add(want)
+	if got, _ := r.queue.TryGet(); got != want {
+		t.Errorf("first key = %q, want %q", got, want)
+	}
+}
+
+func TestMalformedReportBlocksKeys(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	peer := parseMember(peerJoinedAt, []byte("not JSON"))
+	r.apply(m, change{revision: peerJoinedAt, name: "peer", member: peer})
+	checkAcquire(t, r, selfKey, errBlocked)
+}
+
+func TestPassedDeadlineEndsMembership(t *testing.T) {
+	past := time.Now().Add(-time.Second)
+	deadlines := map[string]time.Time{"both clocks": past, "wall clock": past.Round(0)}
+	for name, deadline := range deadlines {
 		t.Run(name, func(t *testing.T) {
-			r, m := joinAlone(t)
+			r := newTestReplica()
+			m := joinAlone(t, r)
 			m.deadline = deadline
-			if _, _, ok := r.take("k"); ok {
-				t.Error("took a key")
+			checkAcquire(t, r, selfKey, errNotMember)
+			if got := context.Cause(m.ctx); !errors.Is(got, errLeaseExpired) {
+				t.Errorf("membership ended with %v, want %v", got, errLeaseExpired)
 			}
-			if err := context.Cause(m.ctx); !errors.Is(err, errLost) {
-				t.Errorf("the membership has ended with %v", err)
-			}
-			m.deadline = time.Now().Add(time.Hour) // a late answer
-			if _, _, ok := r.take("k"); ok {
-				t.Error("took a key after the end")
-			}
+
+			// A late confirmation does not revive it.
+			r.extendDeadline(m, time.Now().Add(time.Hour))
+			checkAcquire(t, r, selfKey, errNotMember)
 		})
 	}
 }
 
-func TestOwnKeyDeleted(t *testing.T) {
-	r, m := joinAlone(t)
-	if err := r.apply(m, []*clientv3.Event{left("me", 11), written("me", 12, 12, report{})}); !errors.Is(err, errLost) {
-		t.Errorf("apply = %v", err)
+func TestDeletedMemberKeyEndsMembership(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	r.apply(m, change{revision: selfJoinedAt + 1, name: "self", deleted: true})
+	if got := context.Cause(m.ctx); !errors.Is(got, errKeyDeleted) {
+		t.Errorf("membership ended with %v, want %v", got, errKeyDeleted)
 	}
 }
 
-// TestReports checks what a replica reports, and that it does so in a new epoch, and when it has
-// released a key that belongs to another.
-func TestReports(t *testing.T) {
-	r, m := joinAlone(t)
-	next := func() (report, bool) {
-		next := m.view.report(r.held)
-		return next, m.view.isNews(m.reported, next)
+func TestReplicaReportsMovedKeyUntilReleased(t *testing.T) {
+	r := newTestReplica()
+	m := joinAlone(t, r)
+	published := []report{r.initialReport()}
+	publishIfDue := func() {
+		select {
+		case <-m.reportDue:
+			if next, changed := r.nextReport(m, published[len(published)-1]); changed {
+				published = append(published, next)
+			}
+		default:
+		}
 	}
-	key := keysOf("other", "me", "other")[0]
-	r.take(key)
-	if got, news := next(); news {
-		t.Errorf("report %+v about an own key", got)
-	}
-	apply(t, r, written("other", 11, 11, report{}))
-	got, news := next()
-	if !news || got.Seen != 11 || len(got.Holds) != 1 || string(got.Holds[0]) != key {
-		t.Errorf("report %+v, news %v", got, news)
-	}
-	m.reported = got
-	if got, news := next(); news {
-		t.Errorf("report %+v again", got)
-	}
-	r.jobs.Cancel(writeReport)
-	r.release(key)
-	if got, news := next(); !news || len(got.Holds) != 0 || r.jobs.Len() != 1 {
-		t.Errorf("after the release: report %+v, news %v, %d jobs", got, news, r.jobs.Len())
-	}
-}
 
-func TestBadInputPanics(t *testing.T) {
-	client := &clientv3.Client{}
-	decode := func([]byte) (int, error) { return 0, nil }
-	for name, f := range map[string]func(){
-		"no client":          func() { Source(nil, "/s/", decode) },
-		"no prefix":          func() { Source(client, "", decode) },
-		"no decode":          func() { Source[int](client, "/s/", nil) },
-		"prefix of a prefix": func() { NewController(client, Prefixes{"/s/", "/e/", "/s/m/"}, decode) },
-		"equal prefixes":     func() { NewController(client, Prefixes{"/s/", "/s/", "/m/"}, decode) },
-		"empty prefix":       func() { NewController(client, Prefixes{Source: "/s/", Members: "/m/"}, decode) },
-		"no workers": func() {
-			_ = NewController(client, Prefixes{"/s/", "/e/", "/m/"}, decode).Run(t.Context(), 0, func(context.Context, *Task[int]) error { return nil })
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			defer func() {
-				if text, ok := recover().(string); !ok || !strings.HasPrefix(text, "typedqueue: ") {
-					t.Errorf("panicked with %q", text)
-				}
-			}()
-			f()
-		})
+	checkAcquire(t, r, peerKey, nil)
+	publishIfDue() // nothing to report: self still owns the key
+
+	r.apply(m, peerReport(peerJoinedAt))
+	publishIfDue()
+
+	m.requestReport()
+	publishIfDue() // nothing has changed
+
+	r.release(peerKey)
+	publishIfDue()
+
+	want := []report{
+		{},
+		{Seen: peerJoinedAt, Holds: [][]byte{[]byte(peerKey)}},
+		{Seen: peerJoinedAt},
+	}
+	if diff := cmp.Diff(want, published); diff != "" {
+		t.Errorf("reports (-want +got):\n%s", diff)
 	}
 }

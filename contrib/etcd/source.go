@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"example.com/typedqueue"
@@ -14,129 +15,209 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// An Object is a key of etcd with its value.
+const (
+	pageSize    = 1000
+	pageTimeout = time.Minute
+
+	// outagePingTimeout replaces requestTimeout once a Source has reported that
+	// etcd is down. An Informer logs every failure, and a long ping spaces them
+	// out without delaying recovery as a backoff would. It stays below the
+	// minute after which an Informer warns of a slow list.
+	outagePingTimeout = 55 * time.Second
+)
+
+// An Object is an etcd key with its decoded value.
 type Object[V any] struct {
-	Key      string // without the prefix
-	Value    V
-	Revision int64 // etcd's ModRevision; 0 if the key does not exist
-	Err      error // why the value could not be decoded
+	// Key is the etcd key without its prefix.
+	Key string
+
+	// Value is the decoded value. It is meaningful only if Err is nil.
+	Value V
+
+	// Revision is the etcd revision at which the key was last modified, or zero
+	// if the key does not exist.
+	Revision int64
+
+	// Err is the error from decoding the value, if any.
+	Err error
 }
 
-// KeyOf returns the key of obj.
-func KeyOf[V any](obj Object[V]) string { return obj.Key }
+// KeyOf returns obj.Key. It is the key function for an informer of Objects.
+func KeyOf[V any](obj Object[V]) string {
+	return obj.Key
+}
 
-// Source returns a typedqueue.Source of the keys that begin with prefix. decode turns their
-// values into objects; it must not modify them. A value that it cannot decode becomes an Object
-// with an Err.
+// A DecodeFunc parses the value of an etcd key. It must not modify value.
+type DecodeFunc[V any] func(value []byte) (V, error)
+
+// Source returns a [typedqueue.Source] for the keys that begin with prefix. It
+// lists them at one revision and watches from the next, so it misses no change.
+// It resumes after a lost connection, and lists again if etcd has compacted
+// changes that it has not seen.
 //
-// The Source lists all keys at one revision and watches them from the next one. It survives
-// broken connections, and lists again if etcd has compacted changes that it has not seen. The
-// objects that it deletes have only a Key, and the Revision of the deletion.
-func Source[V any](client *clientv3.Client, prefix string, decode func(value []byte) (V, error)) typedqueue.Source[Object[V]] {
-	if client == nil || prefix == "" || decode == nil {
-		panic("typedqueue: Source needs a client, a prefix and a decode function")
-	}
-	object := func(kv *mvccpb.KeyValue) Object[V] {
-		obj := Object[V]{Key: strings.TrimPrefix(string(kv.Key), prefix), Revision: kv.ModRevision}
-		if kv.Version > 0 { // it has not been deleted
-			obj.Value, obj.Err = decode(kv.Value)
-		}
-		return obj
-	}
-	return func(ctx context.Context, to typedqueue.Sink[Object[V]]) error {
-		for {
-			if err := reach(ctx, client, prefix); err != nil {
-				return typedqueue.RetryAfter(time.Second, err)
-			}
-			kvs, revision, err := list(ctx, client, prefix)
-			if err == nil {
-				objs := make([]Object[V], len(kvs))
-				for i, kv := range kvs {
-					objs[i] = object(kv)
-				}
-				to.Replace(objs)
-				err = follow(ctx, client, prefix, revision, func(events []*clientv3.Event) error {
-					for _, e := range events {
-						deliver(e, object(e.Kv), to)
-					}
-					return nil
-				})
-			}
-			if !errors.Is(err, rpctypes.ErrCompacted) {
-				return err
-			}
-		}
-	}
-}
-
-func deliver[V any](e *clientv3.Event, obj Object[V], to typedqueue.Sink[Object[V]]) {
+// A value that decode rejects yields an Object with Err set. A deletion is
+// reported with only the Key and the Revision of the deletion.
+//
+// Source panics if client or decode is nil, or if prefix is empty.
+func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) typedqueue.Source[Object[V]] {
 	switch {
-	case e.IsCreate():
-		to.Add(obj)
-	case e.IsModify():
-		to.Update(obj)
-	default:
-		to.Delete(obj)
+	case client == nil:
+		panic("typedqueue: nil etcd client")
+	case prefix == "":
+		panic("typedqueue: empty prefix")
+	case decode == nil:
+		panic("typedqueue: nil decode function")
+	}
+	s := &source[V]{client: client, prefix: prefix, decode: decode}
+	return s.run
+}
+
+type source[V any] struct {
+	client      *clientv3.Client
+	prefix      string
+	decode      DecodeFunc[V]
+	unreachable atomic.Bool // the latest ping failed
+}
+
+// run implements typedqueue.Source.
+func (s *source[V]) run(ctx context.Context, sink typedqueue.Sink[Object[V]]) error {
+	for {
+		if err := s.waitReachable(ctx); err != nil {
+			return typedqueue.RetryAfter(retryInterval, err)
+		}
+		if err := s.listAndWatch(ctx, sink); !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
 	}
 }
 
-// list returns all keys that begin with prefix, as they were at one revision.
-func list(ctx context.Context, client *clientv3.Client, prefix string) (kvs []*mvccpb.KeyValue, revision int64, err error) {
-	for from, more := prefix, true; more; {
-		asking, cancel := context.WithTimeout(ctx, time.Minute)
-		page, err := client.Get(asking, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(prefix)),
-			clientv3.WithLimit(1000), clientv3.WithRev(revision)) // 0: the newest
-		cancel()
+func (s *source[V]) waitReachable(ctx context.Context) error {
+	timeout := requestTimeout
+	if s.unreachable.Load() {
+		timeout = outagePingTimeout
+	}
+	err := ping(ctx, s.client, s.prefix, timeout)
+	s.unreachable.Store(err != nil)
+	return err
+}
+
+func (s *source[V]) listAndWatch(ctx context.Context, sink typedqueue.Sink[Object[V]]) error {
+	objs, revision, err := s.list(ctx)
+	if err != nil {
+		return fmt.Errorf("typedqueue: list %q: %w", s.prefix, err)
+	}
+	sink.Replace(objs)
+
+	w := watcher{client: s.client, prefix: s.prefix, revision: revision}
+	return w.run(ctx, func(events []*clientv3.Event) {
+		for _, event := range events {
+			obj := s.object(event.Kv)
+			switch {
+			case event.IsCreate():
+				sink.Add(obj)
+			case event.IsModify():
+				sink.Update(obj)
+			default:
+				sink.Delete(obj)
+			}
+		}
+	})
+}
+
+// list returns all objects as of a single revision.
+func (s *source[V]) list(ctx context.Context) (objs []Object[V], revision int64, err error) {
+	start := s.prefix
+	for {
+		page, err := s.getPage(ctx, start, revision)
 		if err != nil {
-			return nil, 0, fmt.Errorf("typedqueue: list %q: %w", prefix, err)
+			return nil, 0, err
 		}
 		if revision == 0 {
 			revision = page.Header.Revision
 		}
-		kvs = append(kvs, page.Kvs...)
-		if more = page.More; more {
-			from = string(kvs[len(kvs)-1].Key) + "\x00"
+		for _, kv := range page.Kvs {
+			objs = append(objs, s.object(kv))
 		}
+		if !page.More {
+			return objs, revision, nil
+		}
+
+		last := page.Kvs[len(page.Kvs)-1]
+		start = string(last.Key) + "\x00" // the smallest key after last
 	}
-	return kvs, revision, nil
 }
 
-// follow calls handle with the changes after revision of the keys that begin with prefix. It never
-// splits a transaction. It returns when handle fails, when ctx is done, or when etcd ends the
-// watch. If the reason is that the cluster has no leader, it tries again instead.
-func follow(ctx context.Context, client *clientv3.Client, prefix string, revision int64, handle func([]*clientv3.Event) error) error {
+// getPage returns up to pageSize keys, beginning with start. A revision of zero
+// means the current one.
+func (s *source[V]) getPage(ctx context.Context, start string, revision int64) (*clientv3.GetResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+
+	return s.client.Get(ctx, start,
+		clientv3.WithRange(clientv3.GetPrefixRangeEnd(s.prefix)),
+		clientv3.WithLimit(pageSize),
+		clientv3.WithRev(revision))
+}
+
+func (s *source[V]) object(kv *mvccpb.KeyValue) Object[V] {
+	obj := Object[V]{Key: strings.TrimPrefix(string(kv.Key), s.prefix), Revision: kv.ModRevision}
+	if kv.Version > 0 { // a deletion has no value
+		obj.Value, obj.Err = s.decode(kv.Value)
+	}
+	return obj
+}
+
+var errWatchClosed = errors.New("closed by the client")
+
+// A watcher delivers each change under a prefix exactly once, in order.
+type watcher struct {
+	client   *clientv3.Client
+	prefix   string
+	revision int64 // all changes up to this one have been delivered
+}
+
+// run passes changes to handle until ctx is done or the watch cannot be
+// resumed. The changes of one transaction arrive in one call. It always returns
+// a non-nil error.
+func (w *watcher) run(ctx context.Context, handle func([]*clientv3.Event)) error {
 	for {
-		err := watch(ctx, client, prefix, &revision, handle)
-		if !errors.Is(err, rpctypes.ErrNoLeader) {
-			return err
+		if err := w.watch(ctx, handle); !errors.Is(err, rpctypes.ErrNoLeader) {
+			return fmt.Errorf("typedqueue: watch %q: %w", w.prefix, err)
 		}
 		select {
-		case <-time.After(time.Second):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
 
-// watch is follow without the retry. It updates revision.
-func watch(ctx context.Context, client *clientv3.Client, prefix string, revision *int64, handle func([]*clientv3.Event) error) error {
+// watch is like run but also returns if the server loses its leader.
+func (w *watcher) watch(ctx context.Context, handle func([]*clientv3.Event)) error {
+	// Without WithRequireLeader, a partitioned server would just fall silent.
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
-	defer cancel() // the client keeps the watch until then
-	for changed := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(*revision+1), clientv3.WithProgressNotify()) {
-		if err := changed.Err(); err != nil {
-			return fmt.Errorf("typedqueue: watch %q: %w", prefix, err)
-		}
-		if changed.IsProgressNotify() {
-			*revision = max(*revision, changed.Header.Revision)
-		}
-		// The client may repeat events after it has reconnected.
-		events := slices.DeleteFunc(changed.Events, func(e *clientv3.Event) bool { return e.Kv.ModRevision <= *revision })
-		if len(events) == 0 {
-			continue
-		}
-		if err := handle(events); err != nil {
+	defer cancel()
+
+	responses := w.client.Watch(ctx, w.prefix,
+		clientv3.WithPrefix(),
+		clientv3.WithRev(w.revision+1),
+		clientv3.WithProgressNotify())
+	for resp := range responses {
+		if err := resp.Err(); err != nil {
 			return err
 		}
-		*revision = events[len(events)-1].Kv.ModRevision
+		if resp.IsProgressNotify() {
+			w.revision = max(w.revision, resp.Header.Revision)
+		}
+
+		// The client may repeat events after reconnecting.
+		events := slices.DeleteFunc(resp.Events, func(event *clientv3.Event) bool {
+			return event.Kv.ModRevision <= w.revision
+		})
+		if len(events) > 0 {
+			handle(events)
+			w.revision = events[len(events)-1].Kv.ModRevision
+		}
 	}
-	return fmt.Errorf("typedqueue: watch %q: the client has ended it", prefix)
+	return errWatchClosed
 }

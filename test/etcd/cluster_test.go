@@ -1,14 +1,13 @@
-package e2e
+package etcd_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
+	"math/rand/v2"
 	"net/url"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,80 +18,106 @@ import (
 	"go.uber.org/zap"
 )
 
-// node is an etcd server in this process, on loopback.
+var prefixes = etcd.Prefixes{Source: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
+
+// A node is an etcd server. Clients and peers reach it through proxies, so it
+// keeps its addresses across a restart without having to reclaim a port.
 type node struct {
-	config *embed.Config
-	server *embed.Etcd // nil while it is stopped
+	config  *embed.Config
+	etcd    *embed.Etcd // nil while stopped
+	clients *proxy
+	peers   *proxy
 }
 
-// startCluster starts a cluster of n nodes, which runs until the test ends.
-func startCluster(t *testing.T, n int) []*node {
-	t.Helper()
-	var nodes []*node
-	var initial []string
-	for i := range n {
-		config := embed.NewConfig()
-		config.Name = fmt.Sprintf("node%d", i)
-		config.Dir = t.TempDir()
-		config.TickMs, config.ElectionMs = 50, 500
-		config.UnsafeNoFsync = true
-		config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
-		config.ListenClientUrls = []url.URL{freeURL(t)}
-		config.AdvertiseClientUrls = config.ListenClientUrls
-		config.ListenPeerUrls = []url.URL{freeURL(t)}
-		config.AdvertisePeerUrls = config.ListenPeerUrls
-		initial = append(initial, config.Name+"="+config.ListenPeerUrls[0].String())
-		nodes = append(nodes, &node{config: config})
-	}
-	for _, n := range nodes {
-		n.config.InitialCluster = strings.Join(initial, ",")
-		n.start(t)
-		t.Cleanup(n.stop)
-	}
-	for _, n := range nodes {
-		receive(t, "the node is ready", n.server.Server.ReadyNotify())
-	}
-	return nodes
+func newNode(t *testing.T, name string) *node {
+	urls := func(addr string) []url.URL { return []url.URL{{Scheme: "http", Host: addr}} }
+
+	n := &node{config: embed.NewConfig(), clients: newProxy(t), peers: newProxy(t)}
+	n.config.Name = name
+	n.config.Dir = t.TempDir()
+	n.config.UnsafeNoFsync = true
+	n.config.EnableGRPCGateway = false
+	n.config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
+	n.config.ListenClientUrls = urls(anyPort)
+	n.config.ListenPeerUrls = urls(anyPort)
+	n.config.AdvertiseClientUrls = urls(n.clients.addr())
+	n.config.AdvertisePeerUrls = urls(n.peers.addr())
+	return n
 }
 
-// freeURL returns a URL with a port that is free now.
-func freeURL(t *testing.T) url.URL {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return url.URL{Scheme: "http", Host: l.Addr().String()}
-}
-
-// start starts a node, or restarts it with its data.
+// start starts n, with its previous data if it has run before.
 func (n *node) start(t *testing.T) {
 	t.Helper()
 	server, err := embed.StartEtcd(n.config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.server = server
+	n.etcd = server
+	n.clients.connect(server.Clients[0].Addr().String())
+	n.peers.connect(server.Peers[0].Addr().String())
 }
 
+// stop stops n. It disconnects the clients first, so to them it is a crash.
 func (n *node) stop() {
-	if n.server != nil {
-		n.server.Close()
-		n.server = nil
+	if n.etcd == nil {
+		return
 	}
+	n.clients.disconnect()
+	n.etcd.Server.HardStop()
+	n.peers.disconnect()
+	n.etcd.Close()
+	n.etcd = nil
 }
 
-func (n *node) endpoint() string { return n.config.ListenClientUrls[0].Host }
-
-func endpoints(nodes []*node) (all []string) {
-	for _, n := range nodes {
-		all = append(all, n.endpoint())
-	}
-	return all
+// A cluster is an etcd cluster that runs until its test ends. Its methods retry
+// their requests, because a node may be down or without a leader.
+type cluster struct {
+	t      *testing.T
+	nodes  []*node
+	client *clientv3.Client
 }
 
-// dial returns a client that is closed when the test ends.
+func startCluster(t *testing.T, size int) *cluster {
+	t.Helper()
+	c := &cluster{t: t}
+	var peers []string
+	for i := range size {
+		n := newNode(t, fmt.Sprint("node", i))
+		c.nodes = append(c.nodes, n)
+		peers = append(peers, n.config.InitialClusterFromName(n.config.Name))
+	}
+	for _, n := range c.nodes {
+		n.config.InitialCluster = strings.Join(peers, ",")
+		n.start(t)
+		t.Cleanup(n.stop)
+	}
+	for _, n := range c.nodes {
+		receive(t, "etcd to be ready", n.etcd.Server.ReadyNotify())
+	}
+	c.client = c.newClient()
+	return c
+}
+
+// addr returns the client address of the first node.
+func (c *cluster) addr() string {
+	return c.nodes[0].clients.addr()
+}
+
+func (c *cluster) newClient() *clientv3.Client {
+	var endpoints []string
+	for _, n := range c.nodes {
+		endpoints = append(endpoints, n.clients.addr())
+	}
+	return dial(c.t, endpoints...)
+}
+
+// newProxiedClient returns a client that can be disconnected on its own.
+func (c *cluster) newProxiedClient() (*clientv3.Client, *proxy) {
+	p := newProxy(c.t)
+	p.connect(c.addr())
+	return dial(c.t, p.addr()), p
+}
+
 func dial(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
 	client, err := clientv3.New(etcd.ClientConfig(endpoints...))
@@ -103,179 +128,131 @@ func dial(t *testing.T, endpoints ...string) *clientv3.Client {
 	return client
 }
 
-// proxy forwards connections to a node, and can be cut off.
-type proxy struct {
-	to       string
-	listener net.Listener
-	serving  sync.WaitGroup
-
-	mu    sync.Mutex // guards everything below
-	open  bool
-	conns map[net.Conn]bool
-}
-
-func startProxy(t *testing.T, to string) *proxy {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &proxy{to: to, listener: l, open: true, conns: map[net.Conn]bool{}}
-	p.serving.Go(p.serve)
-	t.Cleanup(func() {
-		l.Close()
-		p.cut()
-		p.serving.Wait()
-	})
-	return p
-}
-
-func (p *proxy) endpoint() string { return p.listener.Addr().String() }
-
-func (p *proxy) serve() {
-	for {
-		from, err := p.listener.Accept()
-		if err != nil {
-			return
-		}
-		to, err := net.Dial("tcp", p.to)
-		if err != nil {
-			from.Close()
-			continue
-		}
-		if !p.keep(from, to) {
-			continue
-		}
-		for _, pipe := range [][2]net.Conn{{from, to}, {to, from}} {
-			p.serving.Go(func() {
-				io.Copy(pipe[0], pipe[1])
-				pipe[0].Close()
-				pipe[1].Close()
-			})
-		}
-	}
-}
-
-// keep remembers connections for cut. If the proxy is cut off already, it closes them.
-func (p *proxy) keep(conns ...net.Conn) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, c := range conns {
-		if !p.open {
-			c.Close()
-		}
-		p.conns[c] = true
-	}
-	return p.open
-}
-
-// cut closes all connections, and allows no new ones until mend.
-func (p *proxy) cut() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.open = false
-	for c := range p.conns {
-		c.Close()
-	}
-	clear(p.conns)
-}
-
-func (p *proxy) mend() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.open = true
-}
-
-// eventually waits until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("this did not happen within a minute: %s", what)
-		}
-	}
-}
-
-// receive returns the next value from c.
-func receive[T any](t *testing.T, what string, c <-chan T) (v T) {
-	t.Helper()
-	select {
-	case v = <-c:
-	case <-time.After(time.Minute):
-		t.Fatalf("this did not happen within a minute: %s", what)
-	}
-	return v
-}
-
-// hold waits until c is closed, or until the test is over, so that a test that fails does not hang.
-func hold(t *testing.T, c <-chan struct{}) {
-	select {
-	case <-c:
-	case <-t.Context().Done():
-	}
-}
-
-// background runs f until the test ends or stop is called, and then waits until f has returned.
-func background(t *testing.T, f func(ctx context.Context) error) (stop func()) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- f(ctx) }()
-	stop = sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("Run returned %v", err)
-		}
-	})
-	t.Cleanup(stop)
-	return stop
-}
-
-// must retries f until it succeeds, because a server may be down or without a leader for a while.
-// ErrCompacted counts as success: then an earlier attempt that returned an error has compacted.
-func must[R any](t *testing.T, f func(ctx context.Context) (R, error)) (r R) {
-	t.Helper()
-	eventually(t, "a request", func() bool {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+// request calls f until it succeeds, with a timeout for each call.
+func (c *cluster) request(f func(context.Context) error) {
+	c.t.Helper()
+	retry(c.t, func() error {
+		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 		defer cancel()
-		var err error
-		r, err = f(ctx)
-		if errors.Is(err, rpctypes.ErrCompacted) {
-			return true
-		}
-		return err == nil
+		return f(ctx)
 	})
-	return r
 }
 
-func put(t *testing.T, client *clientv3.Client, key, value string) int64 {
-	t.Helper()
-	return must(t, func(ctx context.Context) (*clientv3.PutResponse, error) { return client.Put(ctx, key, value) }).Header.Revision
-}
-
-func remove(t *testing.T, client *clientv3.Client, key string) {
-	t.Helper()
-	must(t, func(ctx context.Context) (*clientv3.DeleteResponse, error) { return client.Delete(ctx, key) })
-}
-
-// content returns the keys and values below a prefix.
-func content(t *testing.T, client *clientv3.Client, prefix string) map[string]string {
-	t.Helper()
-	got := must(t, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return client.Get(ctx, prefix, clientv3.WithPrefix())
+// do executes ops in one transaction.
+func (c *cluster) do(ops ...clientv3.Op) (resp *clientv3.TxnResponse) {
+	c.t.Helper()
+	c.request(func(ctx context.Context) (err error) {
+		resp, err = c.client.Txn(ctx).Then(ops...).Commit()
+		return err
 	})
-	all := map[string]string{}
-	for _, kv := range got.Kvs {
-		all[strings.TrimPrefix(string(kv.Key), prefix)] = string(kv.Value)
+	return resp
+}
+
+// put sets key and returns its new revision.
+func (c *cluster) put(key, value string) int64 {
+	c.t.Helper()
+	return c.do(clientv3.OpPut(key, value)).Header.Revision
+}
+
+func (c *cluster) delete(key string) {
+	c.t.Helper()
+	c.do(clientv3.OpDelete(key))
+}
+
+// list returns everything under prefix.
+func (c *cluster) list(prefix string) map[string]etcd.Object[string] {
+	c.t.Helper()
+	resp := c.do(clientv3.OpGet(prefix, clientv3.WithPrefix()))
+	objs := make(map[string]etcd.Object[string])
+	for _, kv := range resp.Responses[0].GetResponseRange().Kvs {
+		key := strings.TrimPrefix(string(kv.Key), prefix)
+		objs[key] = etcd.Object[string]{Key: key, Value: string(kv.Value), Revision: kv.ModRevision}
 	}
-	return all
+	return objs
 }
 
-// compact compacts all but the latest revision.
-func compact(t *testing.T, client *clientv3.Client) {
-	t.Helper()
-	now := must(t, func(ctx context.Context) (*clientv3.GetResponse, error) { return client.Get(ctx, "none") })
-	must(t, func(ctx context.Context) (*clientv3.CompactResponse, error) {
-		return client.Compact(ctx, now.Header.Revision)
+// waitForValue waits until key has the given value, where "" means absent.
+func (c *cluster) waitForValue(key, want string) {
+	c.t.Helper()
+	waitFor(c.t, key, want, func() string { return c.list(key)[""].Value })
+}
+
+func (c *cluster) revoke(lease clientv3.LeaseID) {
+	c.t.Helper()
+	if _, err := c.client.Revoke(c.t.Context(), lease); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// compact discards the history before the current revision.
+func (c *cluster) compact() {
+	c.t.Helper()
+	revision := c.do().Header.Revision
+	c.request(func(ctx context.Context) error {
+		if _, err := c.client.Compact(ctx, revision); !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+		return nil
 	})
+}
+
+// history returns every change so far to the keys under prefix.
+func (c *cluster) history(prefix string) []*clientv3.Event {
+	c.t.Helper()
+	end := c.put("/end-of-history", "")
+	ctx, cancel := context.WithCancel(c.t.Context())
+	defer cancel()
+
+	var events []*clientv3.Event
+	for resp := range c.client.Watch(ctx, "/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+		for _, event := range resp.Events {
+			if event.Kv.ModRevision == end {
+				return events
+			}
+			if strings.HasPrefix(string(event.Kv.Key), prefix) {
+				events = append(events, event)
+			}
+		}
+	}
+	c.t.Fatalf("watch ended before revision %d", end)
+	return nil
+}
+
+func objectKey(i int) string {
+	return fmt.Sprintf("key-%04d", i)
+}
+
+// putObjects sets the first n objects to value.
+func (c *cluster) putObjects(n int, value string) {
+	c.t.Helper()
+	var ops []clientv3.Op
+	for i := range n {
+		ops = append(ops, clientv3.OpPut(prefixes.Source+objectKey(i), value))
+	}
+	for chunk := range slices.Chunk(ops, int(embed.DefaultMaxTxnOps)) {
+		c.do(chunk...)
+	}
+}
+
+// writeRandomly executes n random transactions on a small set of objects.
+func (c *cluster) writeRandomly(random *rand.Rand, n int) {
+	c.t.Helper()
+	const numObjects = 12
+	for range n {
+		c.do(randomOps(random, numObjects)...)
+	}
+}
+
+// randomOps returns puts and deletions for up to three of the first n objects.
+func randomOps(random *rand.Rand, n int) []clientv3.Op {
+	var ops []clientv3.Op
+	for _, i := range random.Perm(n)[:1+random.IntN(3)] {
+		key := prefixes.Source + objectKey(i)
+		if random.IntN(3) == 0 {
+			ops = append(ops, clientv3.OpDelete(key))
+		} else {
+			ops = append(ops, clientv3.OpPut(key, fmt.Sprint(random.Int())))
+		}
+	}
+	return ops
 }

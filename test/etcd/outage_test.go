@@ -1,40 +1,131 @@
-package e2e
+package etcd_test
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
+
+	"example.com/typedqueue/contrib/debugpage"
+	"example.com/typedqueue/contrib/etcd"
+	queuemetrics "example.com/typedqueue/contrib/prometheus"
+	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A replica that loses its lease in an outage is a member at once when that is over, and stays one. It
-// neither waits for the end of its old lease, which etcd extends when it starts, nor takes one for which it
-// asked so early that it has ended.
-func TestOutage(t *testing.T) {
-	nodes := startCluster(t, 1)
-	client := dial(t, endpoints(nodes)...)
-	c := newReplica(client, "a")
-	c.TTL = 5 * time.Second
-	var waits atomic.Bool
-	c.OnError = func(err error) {
-		t.Log(err)
-		if strings.Contains(err.Error(), "there is a member") {
-			waits.Store(true)
+// TestOutageIsVisible stops etcd while a replica has a backlog, and checks what
+// an operator sees in the metrics, on the debug page and in the log.
+func TestOutageIsVisible(t *testing.T) {
+	t.Parallel()
+	const (
+		numOrders     = 400
+		shippedBefore = 30
+		pausedNotice  = "1 queue is paused"
+	)
+	c := startCluster(t, 1)
+	c.putObjects(numOrders, "x")
+	r := newReplica(t, c.newClient(), "a")
+	r.TTL = shortTTL
+
+	registry := prometheus.NewRegistry()
+	if err := queuemetrics.Watch(registry, "orders", &r.Queue.Queue); err != nil {
+		t.Fatal(err)
+	}
+	var page debugpage.Page
+	if err := debugpage.Watch(&page, "orders", &r.Queue.Queue); err != nil {
+		t.Fatal(err)
+	}
+
+	// Ship a few orders, and then hold every worker until etcd is down.
+	stopped, markStopped := context.WithCancel(t.Context())
+	var started atomic.Int64
+	r.start(t, func(ctx context.Context, task *task) error {
+		if started.Add(1) > shippedBefore {
+			<-stopped.Done()
 		}
+		return writeEffect(ctx, task)
+	})
+	waitFor(t, "tasks started", shippedBefore+numWorkers, started.Load)
+	c.nodes[0].stop()
+	markStopped()
+
+	r.log.waitFor("etcd membership lost; queue paused")
+	r.log.waitFor("no response from etcd at " + c.addr())
+	waitFor(t, "Stats during the outage", etcd.Stats{Lost: 1}, r.Stats)
+	waitForMetrics(t, registry, map[string]float64{
+		"workqueue_paused":          1,
+		"workqueue_depth":           numOrders - shippedBefore,
+		"workqueue_succeeded_total": shippedBefore,
+	})
+	if html := render(t, &page); !strings.Contains(html, pausedNotice) {
+		t.Errorf("page during the outage lacks %q:\n%s", pausedNotice, html)
 	}
-	background(t, func(ctx context.Context) error { return c.Run(ctx, 4, writeEffect) })
-	eventually(t, "it is a member", func() bool { return c.Stats().Members == 1 })
-	nodes[0].stop()
-	eventually(t, "it notices that its lease has ended", func() bool { return c.Stats().Lost == 1 })
-	time.Sleep(c.TTL + time.Second)
-	nodes[0].start(t)
-	put(t, client, prefixes.Source+"k", "x")
-	waitForEffects(t, client)
-	if got := c.Stats(); got.Members != 1 || got.Owned != 1 || got.Lost != 1 {
-		t.Errorf("after the outage: %+v", got)
+
+	c.nodes[0].start(t)
+	r.log.waitFor("etcd membership restored; queue resumed")
+	c.waitReconciled()
+	waitFor(t, "Stats after the outage", etcd.Stats{Members: 1, Owned: numOrders, Lost: 1}, r.Stats)
+	waitForMetrics(t, registry, map[string]float64{"workqueue_paused": 0, "workqueue_depth": 0})
+	if html := render(t, &page); strings.Contains(html, pausedNotice) {
+		t.Errorf("page after the outage still has %q:\n%s", pausedNotice, html)
 	}
-	if waits.Load() {
-		t.Error("it had to wait for its old lease")
+}
+
+// etcd renews every lease when it restarts, including those that have been
+// abandoned. A replica must not wait for its old one to expire.
+func TestReplicaRevokesAbandonedLease(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	client, network := c.newProxiedClient()
+	c.putObjects(1, "x")
+	reconcile, nextTask := manualTasks(t)
+	r := newReplica(t, client, "a")
+	r.TTL = shortTTL
+	r.start(t, reconcile)
+
+	// Keep the lease alive from here, so that only revoking it frees the name.
+	task := nextTask()
+	if _, err := c.client.KeepAlive(t.Context(), task.Lease); err != nil {
+		t.Fatal(err)
 	}
+	network.disconnect()
+	receive(t, "the task to be canceled", task.ctx.Done())
+
+	network.connect(c.addr())
+	waitForGroup(t, r)
+}
+
+// waitForMetrics waits until the named gauges and counters have the given values.
+func waitForMetrics(t *testing.T, registry prometheus.Gatherer, want map[string]float64) {
+	t.Helper()
+	retry(t, func() error {
+		families, err := registry.Gather()
+		if err != nil {
+			return err
+		}
+		got := make(map[string]float64)
+		for _, family := range families {
+			if _, ok := want[family.GetName()]; !ok {
+				continue
+			}
+			for _, metric := range family.GetMetric() {
+				got[family.GetName()] += metric.GetGauge().GetValue() + metric.GetCounter().GetValue()
+			}
+		}
+		return compare("metrics", want, got)
+	})
+}
+
+// render returns the HTML of the page's overview.
+func render(t *testing.T, page http.Handler) string {
+	t.Helper()
+	req := httptest.NewRequest(http.MethodGet, "http://localhost/", nil)
+	req.RemoteAddr = anyPort
+	resp := httptest.NewRecorder()
+	page.ServeHTTP(resp, req)
+	if resp.Code != http.StatusOK {
+		t.Fatalf("page status = %d, want %d", resp.Code, http.StatusOK)
+	}
+	return resp.Body.String()
 }

@@ -1,14 +1,11 @@
-package e2e
+package etcd_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
+	"log/slog"
 	"maps"
-	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,253 +15,220 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func text(value []byte) (string, error) {
-	if string(value) == "bad" {
-		return "", errors.New("not a text")
+type object = etcd.Object[string]
+
+// malformed is the only value that decode rejects.
+const malformed = "malformed"
+
+var errMalformed = errors.New("malformed value")
+
+func decode(value []byte) (string, error) {
+	if string(value) == malformed {
+		return "", errMalformed
 	}
 	return string(value), nil
 }
 
-// mirror is an Informer that is running.
+// A mirror is a running informer for prefixes.Source.
 type mirror struct {
-	store *typedqueue.Store[string, etcd.Object[string]]
+	store *typedqueue.Store[string, object]
 	lists atomic.Int64
 }
 
-// countingSink counts the calls of Replace in lists.
-type countingSink struct {
-	typedqueue.Sink[etcd.Object[string]]
-	lists *atomic.Int64
-}
+// startMirror starts a mirror, which fails the test if an object ever goes back
+// to an older revision.
+func startMirror(t *testing.T, client *clientv3.Client) *mirror {
+	m := new(mirror)
+	source := etcd.Source(client, prefixes.Source, decode)
+	counted := func(ctx context.Context, sink typedqueue.Sink[object]) error {
+		return source(ctx, countingSink{Sink: sink, lists: &m.lists})
+	}
 
-func (s countingSink) Replace(objs []etcd.Object[string]) {
-	s.Sink.Replace(objs)
-	s.lists.Add(1)
-}
-
-// startMirror mirrors /src/. The test fails if an object goes back to an older revision.
-func startMirror(t *testing.T, client *clientv3.Client, decode func([]byte) (string, error)) *mirror {
-	t.Helper()
-	m := &mirror{}
-	source := etcd.Source(client, "/src/", decode)
-	i := typedqueue.NewInformer(etcd.KeyOf[string], func(ctx context.Context, to typedqueue.Sink[etcd.Object[string]]) error {
-		return source(ctx, countingSink{to, &m.lists})
+	informer := typedqueue.NewInformer(etcd.KeyOf[string], counted)
+	informer.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	informer.AddHandler(typedqueue.Handler[string, object]{
+		OnUpdate: func(key string, old, new object) {
+			if new.Revision < old.Revision {
+				t.Errorf("%q went back from revision %d to %d", key, old.Revision, new.Revision)
+			}
+		},
 	})
-	i.Handle(typedqueue.Handler[string, etcd.Object[string]]{OnUpdate: func(key string, old, new etcd.Object[string]) {
-		if new.Revision < old.Revision {
-			t.Errorf("%q goes from revision %d to %d", key, old.Revision, new.Revision)
-		}
-	}})
-	m.store = i.Store()
-	background(t, i.Run)
+	m.store = informer.Store()
+	runInBackground(t, informer.Run)
 	return m
 }
 
-// is reports whether the Store holds exactly want.
-func (m *mirror) is(want map[string]string) bool {
-	got := map[string]string{}
-	for key, obj := range m.store.All() {
-		got[key] = obj.Value
-	}
-	return maps.Equal(got, want)
-}
-
-// catchUp waits until the Store has the same content as etcd.
-func (m *mirror) catchUp(t *testing.T, client *clientv3.Client) {
-	t.Helper()
-	want := content(t, client, "/src/")
-	eventually(t, "the store equals etcd", func() bool { return m.is(want) })
-}
-
-// TestMissedChanges cuts the connection while keys change. If etcd has compacted the changes
-// since, the source has to list again. Otherwise it must not.
-func TestMissedChanges(t *testing.T) {
-	for name, compacted := range map[string]bool{"compacted": true, "not compacted": false} {
-		t.Run(name, func(t *testing.T) {
-			nodes := startCluster(t, 1)
-			client := dial(t, endpoints(nodes)...)
-			p := startProxy(t, nodes[0].endpoint())
-			for i := range 10 {
-				put(t, client, fmt.Sprint("/src/", i), "first")
-			}
-			put(t, client, "/src0", "beside it")
-			m := startMirror(t, dial(t, p.endpoint()), text)
-			m.catchUp(t, client)
-
-			p.cut()
-			remove(t, client, "/src/3")
-			put(t, client, "/src/4", "second")
-			remove(t, client, "/src/5")
-			put(t, client, "/src/5", "anew")
-			if compacted {
-				compact(t, client)
-			}
-			p.mend()
-			m.catchUp(t, client)
-			if again := m.lists.Load() > 1; again != compacted {
-				t.Errorf("listed again: %v", again)
-			}
-		})
-	}
-}
-
-// All pages of a list are from the same revision, and no change between the list and the watch is
-// missed.
-func TestWritesDuringTheList(t *testing.T) {
-	nodes := startCluster(t, 1)
-	client := dial(t, endpoints(nodes)...)
-	for page := range 25 {
-		var ops []clientv3.Op
-		for i := range 100 {
-			ops = append(ops, clientv3.OpPut(fmt.Sprintf("/src/%04d", page*100+i), "first"))
-		}
-		must(t, func(ctx context.Context) (*clientv3.TxnResponse, error) { return client.Txn(ctx).Then(ops...).Commit() })
-	}
-	wrote := make(chan struct{})
-	afterPage := sync.OnceFunc(func() {
-		put(t, client, "/src/2400", "second")
-		put(t, client, "/src/2400", "third")
-		remove(t, client, "/src/2401")
-		put(t, client, "/src/2401", "anew")
-		close(wrote)
+// waitInSync waits until m has the same objects as c.
+func (m *mirror) waitInSync(c *cluster) {
+	c.t.Helper()
+	retry(c.t, func() error {
+		return compare("store", c.list(prefixes.Source), maps.Collect(m.store.All()))
 	})
-	held := dial(t, endpoints(nodes)...)
-	held.KV = pagedKV{held.KV, afterPage}
-	m := startMirror(t, held, text)
-	receive(t, "the writes", wrote)
-	m.catchUp(t, client)
 }
 
-// pagedKV calls afterPage after each Get.
-type pagedKV struct {
+// A countingSink counts the calls to Replace.
+type countingSink struct {
+	typedqueue.Sink[object]
+	lists *atomic.Int64
+}
+
+func (s countingSink) Replace(objs []object) {
+	s.lists.Add(1)
+	s.Sink.Replace(objs)
+}
+
+func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	c.putObjects(10, "old")
+	c.put(clientv3.GetPrefixRangeEnd(prefixes.Source), "just outside the prefix")
+	client, network := c.newProxiedClient()
+	m := startMirror(t, client)
+	m.waitInSync(c)
+
+	network.disconnect()
+	c.delete(prefixes.Source + objectKey(1))
+	c.put(prefixes.Source+objectKey(2), "new")
+	network.connect(c.addr())
+	m.waitInSync(c)
+	if got := m.lists.Load(); got != 1 {
+		t.Errorf("lists after a reconnect = %d, want 1", got)
+	}
+
+	network.disconnect()
+	c.delete(prefixes.Source + objectKey(3))
+	c.delete(prefixes.Source + objectKey(4))
+	c.put(prefixes.Source+objectKey(4), "recreated")
+	c.compact()
+	network.connect(c.addr())
+	m.waitInSync(c)
+	if got := m.lists.Load(); got != 2 {
+		t.Errorf("lists after a compaction = %d, want 2", got)
+	}
+}
+
+// A hookedKV calls afterGet after each Get.
+type hookedKV struct {
 	clientv3.KV
-	afterPage func()
+	afterGet func()
 }
 
-func (kv pagedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	defer kv.afterPage()
+func (kv hookedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	defer kv.afterGet()
 	return kv.KV.Get(ctx, key, opts...)
 }
 
-// A value that cannot be decoded becomes an object with an error, and does not affect others.
-func TestUndecodable(t *testing.T) {
-	nodes := startCluster(t, 1)
-	client := dial(t, endpoints(nodes)...)
-	put(t, client, "/src/a", "bad")
-	put(t, client, "/src/b", "good")
-	m := startMirror(t, client, text)
-	eventually(t, "both are in the store", func() bool { return m.is(map[string]string{"a": "", "b": "good"}) })
-	for _, step := range []struct{ a, b string }{{"good", "bad"}, {"bad", "good"}} {
-		put(t, client, "/src/a", step.a)
-		put(t, client, "/src/b", step.b)
-		eventually(t, "both changes are in the store", func() bool {
-			a, _ := m.store.Get("a")
-			b, _ := m.store.Get("b")
-			return (a.Err != nil) == (step.a == "bad") && (b.Err != nil) == (step.b == "bad") && a.Revision+1 == b.Revision
-		})
-	}
-	remove(t, client, "/src/a")
-	eventually(t, "the deleted object is gone", func() bool { _, ok := m.store.Get("a"); return !ok })
+func TestSourceMissesNoWriteDuringList(t *testing.T) {
+	t.Parallel()
+	const numObjects = 2500 // three pages
+	c := startCluster(t, 1)
+	c.putObjects(numObjects, "old")
+
+	firstPage := make(chan struct{})
+	written, resume := context.WithCancel(t.Context())
+	client := c.newClient()
+	client.KV = hookedKV{KV: client.KV, afterGet: sync.OnceFunc(func() {
+		close(firstPage)
+		<-written.Done()
+	})}
+	m := startMirror(t, client)
+
+	receive(t, "the first page", firstPage)
+	listed := prefixes.Source + objectKey(0)
+	notYetListed := prefixes.Source + objectKey(numObjects-1)
+	c.put(listed, "new")
+	c.put(notYetListed, "new")
+	c.delete(notYetListed)
+	c.put(notYetListed, "recreated")
+	resume()
+	m.waitInSync(c)
 }
 
-// TestRandomWrites writes and deletes keys, compacts, disconnects the client and restarts the
-// server at random.
-func TestRandomWrites(t *testing.T) {
-	nodes := startCluster(t, 1)
-	client := dial(t, endpoints(nodes)...)
-	p := startProxy(t, nodes[0].endpoint())
-	m := startMirror(t, dial(t, p.endpoint()), text)
+func TestSourceReportsDecodeErrorsPerObject(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	c.put(prefixes.Source+"a", malformed)
+	c.put(prefixes.Source+"b", "valid")
+	m := startMirror(t, c.client)
+	isMalformed := func() map[string]bool {
+		result := make(map[string]bool)
+		for key, obj := range m.store.All() {
+			result[key] = errors.Is(obj.Err, errMalformed)
+		}
+		return result
+	}
+	waitFor(t, "after the list", map[string]bool{"a": true, "b": false}, isMalformed)
+
+	c.put(prefixes.Source+"a", "valid")
+	c.put(prefixes.Source+"b", malformed)
+	waitFor(t, "after updates", map[string]bool{"a": false, "b": true}, isMalformed)
+
+	c.delete(prefixes.Source + "b")
+	m.waitInSync(c)
+}
+
+func TestSourceSurvivesRandomFailures(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	client, network := c.newProxiedClient()
+	m := startMirror(t, client)
+
+	const roundsPerRestart = 7
 	random := newRandom(t)
-	for round := range scale(t, 15) {
+	for round := 1; round <= *rounds; round++ {
 		if random.IntN(2) == 0 {
-			p.cut()
+			network.disconnect()
 		}
-		for range random.IntN(40) {
-			write(t, client, random)
-			if random.IntN(15) == 0 {
-				compact(t, client)
-			}
+		c.writeRandomly(random, random.IntN(20))
+		if random.IntN(2) == 0 {
+			c.compact()
 		}
-		if round%7 == 6 {
-			nodes[0].stop()
-			nodes[0].start(t)
+		c.writeRandomly(random, random.IntN(20))
+		if round%roundsPerRestart == 0 {
+			c.nodes[0].stop()
+			c.nodes[0].start(t)
 		}
-		p.mend()
+
+		network.connect(c.addr())
 		if random.IntN(3) == 0 {
-			m.catchUp(t, client)
+			m.waitInSync(c)
 		}
 	}
-	m.catchUp(t, client)
-	t.Logf("listed %d times", m.lists.Load())
+	m.waitInSync(c)
 }
 
-func newRandom(t *testing.T) *rand.Rand {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	return rand.New(rand.NewPCG(seed, 0))
-}
+func TestSourceSurvivesLeaderChanges(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3)
+	m := startMirror(t, c.newClient())
+	random := newRandom(t)
 
-// write changes one key, or a few in one transaction.
-func write(t *testing.T, client *clientv3.Client, random *rand.Rand) {
-	t.Helper()
-	var ops []clientv3.Op
-	for i, first := range random.Perm(12)[:1+random.IntN(3)] {
-		key := fmt.Sprint("/src/", first)
-		if random.IntN(3) == 0 {
-			ops = append(ops, clientv3.OpDelete(key))
-		} else {
-			ops = append(ops, clientv3.OpPut(key, strconv.Itoa(random.IntN(1000)+i)))
-		}
-	}
-	must(t, func(ctx context.Context) (*clientv3.TxnResponse, error) { return client.Txn(ctx).Then(ops...).Commit() })
-}
-
-// TestLeaderChanges moves the leader, and then stops it, while keys change.
-func TestLeaderChanges(t *testing.T) {
-	nodes := startCluster(t, 3)
-	client := dial(t, endpoints(nodes)...)
-	m := startMirror(t, dial(t, endpoints(nodes)...), text)
-	random := rand.New(rand.NewPCG(1, 1))
-	for round := range scale(t, 2) {
-		for range 20 {
-			write(t, client, random)
-		}
-		leader := leaderOf(t, nodes)
-		if round%2 == 0 {
-			to := nodes[(leader+1)%3].server.Server
-			must(t, func(ctx context.Context) (struct{}, error) {
-				return struct{}{}, nodes[leader].server.Server.MoveLeader(ctx, uint64(nodes[leader].server.Server.MemberID()), uint64(to.MemberID()))
-			})
-			continue
-		}
-		nodes[leader].stop()
-		for range 20 {
-			write(t, client, random)
-		}
-		compact(t, client)
-		nodes[leader].start(t)
-	}
-	m.catchUp(t, client)
-}
-
-// leaderOf returns the number of the leader, and waits until there is one.
-func leaderOf(t *testing.T, nodes []*node) (leader int) {
-	t.Helper()
-	eventually(t, "there is a leader", func() bool {
-		leader = slices.IndexFunc(nodes, func(n *node) bool { return n.server.Server.MemberID() == n.server.Server.Leader() })
-		return leader >= 0
+	c.writeRandomly(random, 20)
+	c.request(func(ctx context.Context) error {
+		leader, follower := c.waitForLeader()
+		from, to := leader.etcd.Server, follower.etcd.Server
+		return from.MoveLeader(ctx, uint64(from.MemberID()), uint64(to.MemberID()))
 	})
-	return leader
+	c.writeRandomly(random, 20)
+
+	leader, _ := c.waitForLeader()
+	leader.stop()
+	c.waitForLeader()
+	c.writeRandomly(random, 20)
+	c.compact()
+	leader.start(t)
+	m.waitInSync(c)
 }
 
-// scale returns n multiplied by ETCD_SOAK, if that is set.
-func scale(t *testing.T, n int) int {
-	if s := os.Getenv("ETCD_SOAK"); s != "" {
-		times, err := strconv.Atoi(s)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n * times
-	}
-	return n
+// waitForLeader waits for a leader, and returns it and another node.
+func (c *cluster) waitForLeader() (leader, follower *node) {
+	c.t.Helper()
+	var i int
+	waitFor(c.t, "cluster has a leader", true, func() bool {
+		i = slices.IndexFunc(c.nodes, func(n *node) bool {
+			return n.etcd != nil && n.etcd.Server.MemberID() == n.etcd.Server.Leader()
+		})
+		return i >= 0
+	})
+	return c.nodes[i], c.nodes[(i+1)%len(c.nodes)]
 }

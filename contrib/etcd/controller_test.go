@@ -1,0 +1,304 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+)
+
+// The tests that need an etcd server are in the repository's test/etcd directory.
+
+func decodeString(value []byte) (string, error) { return string(value), nil }
+
+func succeed(context.Context, *Task[string]) error { return nil }
+
+func newTestController(client *clientv3.Client) *Controller[string] {
+	prefixes := Prefixes{Source: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
+	c := NewController(client, prefixes, decodeString)
+	c.Runner.Logger = slog.New(slog.DiscardHandler)
+	return c
+}
+
+func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
+	tests := []struct {
+		name      string
+		key       string
+		setup     func(*replica, *membership)
+		loseLease bool  // during reconcile
+		result    error // of reconcile
+		want      typedqueue.Stats
+	}{
+		{
+			name: "success",
+			key:  selfKey,
+			want: typedqueue.Stats{Succeeded: 1},
+		},
+		{
+			name:   "failure",
+			key:    selfKey,
+			result: errors.New("out of stock"),
+			want:   typedqueue.Stats{Delayed: 1, Failing: 1, Retries: 1},
+		},
+		{
+			name:   "stale commit",
+			key:    selfKey,
+			result: fmt.Errorf("ship: %w", ErrStale),
+			want:   typedqueue.Stats{Delayed: 1, Postponed: 1},
+		},
+		{
+			name:   "fenced commit",
+			key:    selfKey,
+			result: fmt.Errorf("ship: %w", ErrFenced),
+			want:   typedqueue.Stats{Delayed: 1, Postponed: 1},
+		},
+		{
+			name:      "error after losing the lease",
+			key:       selfKey,
+			loseLease: true,
+			result:    context.Canceled,
+			want:      typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+		},
+		{
+			name:      "nil after losing the lease",
+			key:       selfKey,
+			loseLease: true,
+			want:      typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+		},
+		{
+			name:  "lease expired unnoticed",
+			key:   selfKey,
+			setup: func(_ *replica, m *membership) { m.deadline = time.Now() },
+			want:  typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+		},
+		{
+			name:  "not a member",
+			key:   selfKey,
+			setup: func(r *replica, m *membership) { r.end(m, errLeaseExpired) },
+			want:  typedqueue.Stats{Paused: true, Ready: 1},
+		},
+		{
+			name:  "owned by the peer",
+			key:   peerKey,
+			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinedAt)) },
+			want:  typedqueue.Stats{},
+		},
+		{
+			name:  "held by the peer",
+			key:   selfKey,
+			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinedAt, selfKey)) },
+			want:  typedqueue.Stats{},
+		},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// Substitute a queue that does not wait for the informers.
+				var queue typedqueue.RateLimitingQueue[string]
+				c := newTestController(new(clientv3.Client))
+				c.replica = newReplica(&queue, c.keys, c.priority)
+				m := joinAlone(t, c.replica)
+				if test.setup != nil {
+					test.setup(c.replica, m)
+				}
+
+				reconcile := func(ctx context.Context, _ *Task[string]) error {
+					if test.loseLease {
+						c.replica.end(m, errLeaseExpired)
+						<-ctx.Done()
+					}
+					return test.result
+				}
+				runner := c.Runner
+				runner.Queue = &queue
+				runner.Process = func(ctx context.Context, key string) error {
+					return c.process(ctx, key, reconcile)
+				}
+				queue.Add(test.key)
+				go runner.Run(t.Context())
+				synctest.Wait()
+
+				ignore := cmpopts.IgnoreFields(typedqueue.Stats{}, "Adds", "Completed")
+				if diff := cmp.Diff(test.want, queue.Stats(), ignore); diff != "" {
+					t.Errorf("Stats (-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}
+
+func TestUpToDateKeysHaveBackgroundPriority(t *testing.T) {
+	tests := []struct {
+		name           string
+		object, effect int64 // revisions; zero if absent
+		want           int
+	}{
+		{name: "newer effect", object: 5, effect: 6, want: backgroundPriority},
+		{name: "older effect", object: 5, effect: 4, want: 0},
+		{name: "no effect", object: 5, want: 0},
+		{name: "no object", effect: 6, want: 0},
+		{name: "neither", want: backgroundPriority},
+	}
+	for _, test := range tests {
+		c := newTestController(new(clientv3.Client))
+		if test.object != 0 {
+			c.Objects.Store().Add(Object[string]{Key: "key", Revision: test.object})
+		}
+		if test.effect != 0 {
+			c.effects.Store().Add(Object[[]byte]{Key: "key", Revision: test.effect})
+		}
+		if got := c.priority("key"); got != test.want {
+			t.Errorf("%s: priority = %d, want %d", test.name, got, test.want)
+		}
+	}
+}
+
+// newRefusedClient returns a client whose connections are all refused, and a
+// counter of its attempts to connect.
+func newRefusedClient(t *testing.T) (*clientv3.Client, *atomic.Int64) {
+	t.Helper()
+	dials := new(atomic.Int64)
+	refuse := func(context.Context, string) (net.Conn, error) {
+		dials.Add(1)
+		return nil, errors.New("connection refused")
+	}
+
+	config := ClientConfig("etcd.example:2379")
+	config.DialOptions = append(config.DialOptions, grpc.WithContextDialer(refuse))
+	client, err := clientv3.New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client, dials
+}
+
+func TestClientRedialsEveryFewSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, dials := newRefusedClient(t)
+		go newTestController(client).Run(t.Context(), succeed)
+
+		const maxGap = 3 * time.Second
+		for start := time.Now(); time.Since(start) < time.Hour; {
+			time.Sleep(maxGap)
+			if dials.Swap(0) == 0 {
+				t.Fatalf("%v into the outage, no dial for %v", time.Since(start), maxGap)
+			}
+		}
+	})
+}
+
+// checkOutageLog checks that an hour's log explains the outage after five
+// seconds, and has about linesPerMinute lines per minute.
+func checkOutageLog(t *testing.T, log string, linesPerMinute int) {
+	t.Helper()
+	first, _, _ := strings.Cut(log, "\n")
+	for _, want := range []string{":05.000", "level=WARN", "etcd.example:2379", "connection refused"} {
+		if !strings.Contains(first, want) {
+			t.Errorf("first line = %q, want it to contain %q", first, want)
+		}
+	}
+
+	low, high := 55*linesPerMinute, 70*linesPerMinute
+	if got := strings.Count(log, "\n"); got < low || got > high {
+		t.Errorf("logged %d lines in an hour, want %d to %d", got, low, high)
+	}
+}
+
+func TestOutageAtStartupIsLoggedSparingly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		client, _ := newRefusedClient(t)
+		c := newTestController(client)
+		c.Runner.Logger = slog.New(slog.NewTextHandler(&log, nil))
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if err := c.Run(ctx, succeed); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Run = %v, want %v", err, context.DeadlineExceeded)
+		}
+		checkOutageLog(t, log.String(), 2) // one for each informer
+	})
+}
+
+func TestFailureToJoinIsLoggedSparingly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		client, _ := newRefusedClient(t)
+		c := coordinator{client: client, logger: slog.New(slog.NewTextHandler(&log, nil))}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Hour, cancel)
+		if err := c.Run(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("Run = %v, want %v", err, context.Canceled)
+		}
+		checkOutageLog(t, log.String(), 1)
+	})
+}
+
+func TestConcurrentRunFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := newRefusedClient(t)
+		c := newTestController(client)
+		go c.Run(t.Context(), succeed)
+		synctest.Wait()
+
+		if err := c.Run(t.Context(), succeed); !errors.Is(err, errAlreadyRunning) {
+			t.Errorf("second Run = %v, want %v", err, errAlreadyRunning)
+		}
+	})
+}
+
+func TestInvalidArgumentsPanic(t *testing.T) {
+	client := new(clientv3.Client)
+	withPrefixes := func(source, effects, members string) {
+		NewController(client, Prefixes{Source: source, Effects: effects, Members: members}, decodeString)
+	}
+	tests := map[string]func(){
+		"nil client":      func() { Source(nil, "/s/", decodeString) },
+		"empty prefix":    func() { Source(client, "", decodeString) },
+		"nil decode":      func() { Source[string](client, "/s/", nil) },
+		"nested prefixes": func() { withPrefixes("/s/", "/e/", "/s/m/") },
+		"equal prefixes":  func() { withPrefixes("/s/", "/s/", "/m/") },
+		"missing prefix":  func() { withPrefixes("/s/", "/e/", "") },
+		"nil reconcile":   func() { newTestController(client).Run(t.Context(), nil) },
+		"negative TTL": func() {
+			c := newTestController(client)
+			c.TTL = -time.Second
+			c.Run(t.Context(), succeed)
+		},
+		"negative Workers": func() {
+			c := newTestController(client)
+			c.Runner.Workers = -1
+			c.Run(t.Context(), succeed)
+		},
+		"Process is set": func() {
+			c := newTestController(client)
+			c.Runner.Process = func(context.Context, string) error { return nil }
+			c.Run(t.Context(), succeed)
+		},
+	}
+	for name, call := range tests {
+		t.Run(name, func(t *testing.T) {
+			defer func() {
+				const want = "typedqueue: "
+				if got := fmt.Sprint(recover()); !strings.HasPrefix(got, want) {
+					t.Errorf("panic = %q, want prefix %q", got, want)
+				}
+			}()
+			call()
+		})
+	}
+}

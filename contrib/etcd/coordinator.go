@@ -1,0 +1,338 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/typedqueue"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/clientv3util"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"golang.org/x/time/rate"
+)
+
+const (
+	// leaseChecksPerTTL is twice as often as the etcd client renews a lease.
+	leaseChecksPerTTL = 6
+
+	// logInterval is how often a persistent error is logged.
+	logInterval = time.Minute
+)
+
+var errJoinTimeout = errors.New("typedqueue: joining took more than half the TTL")
+
+// A coordinator keeps a replica in the group for one call to Controller.Run.
+//
+// It is a typedqueue.Runnable, so that the Runner stops it only after the last
+// task has ended, and tasks can still commit during the grace period.
+type coordinator struct {
+	client    *clientv3.Client
+	prefix    string // Prefixes.Members
+	name      string // Controller.Name
+	ttl       time.Duration
+	logger    *slog.Logger
+	informers []typedqueue.Runnable
+	replica   *replica
+
+	// session is the latest session. It is nil once its lease has been revoked.
+	session *concurrency.Session
+
+	// The value and revision of the member key, as far as they are known.
+	reported   report
+	reportedAt int64
+}
+
+// WaitSynced returns immediately, because the replica pauses the queue itself.
+func (c *coordinator) WaitSynced(context.Context) error {
+	return nil
+}
+
+// Run joins the group, rejoins whenever membership is lost, and leaves when ctx
+// is done.
+func (c *coordinator) Run(ctx context.Context) error {
+	// Take no keys from other members before we can work on them.
+	for _, informer := range c.informers {
+		if err := informer.WaitSynced(ctx); err != nil {
+			return err
+		}
+	}
+	defer c.leave(context.WithoutCancel(ctx))
+
+	joinLimit := rate.NewLimiter(rate.Every(retryInterval), 1)
+	var lostAt time.Time
+	for {
+		m, err := c.joinWithRetry(ctx, joinLimit)
+		if err != nil {
+			return err
+		}
+		if lostAt.IsZero() {
+			c.logger.InfoContext(ctx, "typedqueue: etcd membership acquired", "member", m.name)
+		} else {
+			c.logger.InfoContext(ctx, "typedqueue: etcd membership restored; queue resumed",
+				"member", m.name, "downtime", time.Since(lostAt).Round(time.Millisecond))
+		}
+
+		c.maintain(m)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		lostAt = time.Now()
+		c.replica.lost.Add(1)
+		c.logger.WarnContext(ctx, "typedqueue: etcd membership lost; queue paused",
+			"member", m.name, "err", context.Cause(m.ctx))
+	}
+}
+
+// joinWithRetry calls join until it succeeds or ctx is done.
+func (c *coordinator) joinWithRetry(ctx context.Context, limit *rate.Limiter) (*membership, error) {
+	since := time.Now()
+	sometimes := rate.Sometimes{Interval: logInterval}
+	for {
+		if err := limit.Wait(ctx); err != nil {
+			return nil, err
+		}
+		m, err := c.join(ctx)
+		if err == nil {
+			return m, nil
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		sometimes.Do(func() {
+			c.logger.WarnContext(ctx, "typedqueue: no etcd membership; queue still paused",
+				"since", since, "err", err)
+		})
+	}
+}
+
+// join makes one attempt to become a member.
+func (c *coordinator) join(ctx context.Context) (*membership, error) {
+	if err := ping(ctx, c.client, c.prefix, requestTimeout); err != nil {
+		return nil, err
+	}
+
+	// etcd renews all leases when it restarts, so our previous member key could
+	// otherwise hold on to our name and our keys for another TTL.
+	if err := c.closeSession(ctx); err != nil {
+		return nil, err
+	}
+
+	m := &membership{reportDue: make(chan struct{}, 1), deadline: time.Now().Add(c.ttl)}
+	m.ctx, m.cancel = context.WithCancelCause(ctx)
+
+	// A slow join would yield a membership that is about to expire. The timeout
+	// cannot be part of m.ctx, which the session goes on using.
+	timeout := time.AfterFunc(c.ttl/2, func() { m.cancel(errJoinTimeout) })
+	err := c.register(m)
+	if !timeout.Stop() {
+		err = errJoinTimeout
+	}
+	if err != nil {
+		m.cancel(err)
+		return nil, err
+	}
+	return m, nil
+}
+
+// register opens a session, creates the member key and fills in the rest of m.
+func (c *coordinator) register(m *membership) error {
+	session, err := concurrency.NewSession(c.client,
+		concurrency.WithContext(m.ctx),
+		concurrency.WithTTL(int(math.Ceil(c.ttl.Seconds()))))
+	if err != nil {
+		return fmt.Errorf("typedqueue: open session: %w", err)
+	}
+	c.session = session
+	m.lease = session.Lease()
+	m.name = cmp.Or(c.name, fmt.Sprintf("%016x", m.lease))
+
+	// Listing in the same transaction starts the view exactly at the join.
+	key := c.prefix + m.name
+	c.reported = c.replica.initialReport()
+	put := clientv3.OpPut(key, c.reported.encode(), clientv3.WithLease(m.lease))
+	list := clientv3.OpGet(c.prefix, clientv3.WithPrefix())
+	resp, err := c.client.Txn(m.ctx).If(clientv3util.KeyMissing(key)).Then(put, list).Commit()
+	if err != nil {
+		return fmt.Errorf("typedqueue: create member key: %w", err)
+	}
+	if !resp.Succeeded {
+		return fmt.Errorf("typedqueue: member name %q is in use", m.name)
+	}
+	m.joinedAt = resp.Header.Revision
+	c.reportedAt = m.joinedAt
+
+	members := make(map[string]member)
+	for _, kv := range resp.Responses[1].GetResponseRange().Kvs {
+		members[c.memberName(kv)] = parseMember(kv.CreateRevision, kv.Value)
+	}
+	m.view = newView(m.name, members, newPlacement)
+	return nil
+}
+
+func (c *coordinator) memberName(kv *mvccpb.KeyValue) string {
+	return strings.TrimPrefix(string(kv.Key), c.prefix)
+}
+
+// leave lets the other members take over without waiting for the lease to expire.
+func (c *coordinator) leave(ctx context.Context) {
+	if err := c.closeSession(ctx); err != nil {
+		c.logger.WarnContext(ctx, "typedqueue: leaving the etcd lease to expire", "err", err)
+	}
+}
+
+// closeSession revokes the lease of the latest session, which deletes its member
+// key. Unlike Session.Close, it works after the session's context is canceled.
+func (c *coordinator) closeSession(ctx context.Context) error {
+	if c.session == nil {
+		return nil
+	}
+	c.session.Orphan()
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	_, err := c.client.Revoke(ctx, c.session.Lease())
+	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return fmt.Errorf("typedqueue: revoke lease: %w", err)
+	}
+	c.session = nil
+	return nil
+}
+
+// maintain lets the replica work under m, and returns when m has ended.
+func (c *coordinator) maintain(m *membership) {
+	c.replica.begin(m)
+
+	var wg sync.WaitGroup
+	wg.Go(func() { c.watchMembers(m) })
+	wg.Go(func() { c.monitorLease(m) })
+	wg.Go(func() { c.publishReports(m) })
+	wg.Wait()
+}
+
+// watchMembers keeps m's view up to date. The protocol needs every epoch, so if
+// the watch fails, listing again would not do and m must end.
+func (c *coordinator) watchMembers(m *membership) {
+	w := watcher{client: c.client, prefix: c.prefix, revision: m.joinedAt}
+	err := w.run(m.ctx, func(events []*clientv3.Event) {
+		for _, event := range events {
+			c.replica.apply(m, change{
+				revision: event.Kv.ModRevision,
+				name:     c.memberName(event.Kv),
+				deleted:  event.Type == clientv3.EventTypeDelete,
+				member:   parseMember(event.Kv.CreateRevision, event.Kv.Value),
+			})
+		}
+	})
+	c.replica.end(m, err)
+}
+
+// monitorLease ends m when its session ends or its deadline passes.
+//
+// The session alone is not enough. A disconnected client ends it only some time
+// after the lease has expired, when another replica may already be at work.
+func (c *coordinator) monitorLease(m *membership) {
+	expire := func() { c.replica.end(m, errLeaseExpired) }
+	expiry := time.AfterFunc(c.replica.timeToLive(m), expire)
+	defer expiry.Stop()
+
+	interval := c.ttl / leaseChecksPerTTL
+	ticks := time.Tick(interval)
+	for {
+		select {
+		case <-ticks:
+			c.checkLease(m, interval)
+			expiry.Reset(c.replica.timeToLive(m))
+		case <-c.session.Done():
+			expire()
+			return
+		}
+	}
+}
+
+// checkLease extends m's deadline as far as etcd confirms within timeout.
+func (c *coordinator) checkLease(m *membership, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(m.ctx, timeout)
+	defer cancel()
+
+	// Count from the request, because the response may be arbitrarily old.
+	requestedAt := time.Now()
+	lease, err := c.client.TimeToLive(ctx, m.lease)
+	if err != nil {
+		return // if this persists, the deadline passes
+	}
+
+	// A new leader adds extra time to a lease, which the next renewal takes away.
+	remaining := time.Duration(min(lease.TTL, lease.GrantedTTL)) * time.Second
+	c.replica.extendDeadline(m, requestedAt.Add(remaining))
+
+	// Advance idle watches to the current revision, so that they can resume after
+	// a reconnect despite compaction. If this fails, the next check tries again.
+	_ = c.client.RequestProgress(clientv3.WithRequireLeader(ctx))
+}
+
+// publishReports keeps the report in the member key up to date until m ends.
+func (c *coordinator) publishReports(m *membership) {
+	sometimes := rate.Sometimes{Interval: logInterval}
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-m.reportDue:
+		case <-retry:
+		case <-m.ctx.Done():
+			return
+		}
+
+		if err := c.writeReport(m); err != nil && m.ctx.Err() == nil {
+			retry = time.After(retryInterval)
+			sometimes.Do(func() {
+				c.logger.WarnContext(m.ctx, "typedqueue: cannot update the member key", "err", err)
+			})
+		}
+	}
+}
+
+// writeReport writes m's report if it has changed.
+func (c *coordinator) writeReport(m *membership) error {
+	next, changed := c.replica.nextReport(m, c.reported)
+	if !changed {
+		return nil
+	}
+
+	// The condition keeps a delayed request from overwriting a newer report.
+	key := c.prefix + m.name
+	resp, err := c.client.Txn(m.ctx).
+		If(clientv3.Compare(clientv3.ModRevision(key), "=", c.reportedAt)).
+		Then(clientv3.OpPut(key, next.encode(), clientv3.WithLease(m.lease))).
+		Else(clientv3.OpGet(key)).
+		Commit()
+	if err != nil {
+		return err
+	}
+	if resp.Succeeded {
+		c.reported = next
+		c.reportedAt = resp.Header.Revision
+		return nil
+	}
+
+	kvs := resp.Responses[0].GetResponseRange().Kvs
+	if len(kvs) == 0 || kvs[0].CreateRevision != m.joinedAt {
+		c.replica.end(m, errKeyDeleted)
+		return nil
+	}
+
+	// An earlier write took effect although it returned an error.
+	c.reportedAt = kvs[0].ModRevision
+	m.requestReport()
+	return nil
+}

@@ -1,0 +1,219 @@
+package etcd
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"example.com/typedqueue"
+	"github.com/cespare/xxhash/v2"
+	"github.com/dgryski/go-rendezvous"
+)
+
+// This file defines the handoff protocol. It does no I/O and no locking, which
+// lets model_test.go check it in every interleaving.
+//
+// Each member has a member key in etcd, attached to its lease. All members see
+// the changes to these keys in the same order, but not at the same time. An
+// epoch is a period in which no member joins or leaves. Within an epoch, every
+// key has exactly one owner.
+//
+// A member holds a key while it runs a task for it. The value of a member key
+// is a report: the revision that the member has seen, and the keys that it
+// still holds although it no longer owns them.
+//
+// A member may acquire a key if it owns the key in the latest epoch it knows,
+// and every other member meets two conditions:
+//
+//  1. Its latest report does not list the key.
+//  2. It has not owned the key in the epoch of that report or any later one.
+//
+// Therefore two members never hold the same key. Suppose that A and B did. They
+// acquired it in different epochs; say that B's was the later. Consider the
+// latest report of A that B knew. If A acquired the key before that report,
+// then either the report lists the key, contrary to 1, or A still owned it,
+// contrary to 2. If A acquired it afterward, that too contradicts 2.
+
+// OwnerOf returns the member that owns key, or "" if members is empty. It uses
+// rendezvous hashing, so adding or removing a member moves only the keys that
+// this member gains or loses. The result does not depend on the order of
+// members, and is stable across processes and versions of this package.
+func OwnerOf(key string, members []string) string {
+	ownerOf := newPlacement(slices.Sorted(slices.Values(members)))
+	return ownerOf(key)
+}
+
+// A placement maps each key to its owner, for a fixed set of members.
+type placement func(key string) string
+
+// newPlacement returns the placement for members, which must be sorted.
+func newPlacement(members []string) placement {
+	return rendezvous.New(members, xxhash.Sum64String).Lookup
+}
+
+// A report is the value of a member key.
+type report struct {
+	// Seen is the revision of the latest change that the member has seen. Zero
+	// stands for the revision at which it joined.
+	Seen int64 `json:"seen,omitempty"`
+
+	// Holds is sorted. It contains bytes because keys need not be valid UTF-8.
+	Holds [][]byte `json:"holds,omitempty"`
+}
+
+func newReport(seen int64, holds typedqueue.Set[string]) report {
+	r := report{Seen: seen}
+	for _, key := range slices.Sorted(holds.All()) {
+		r.Holds = append(r.Holds, []byte(key))
+	}
+	return r
+}
+
+func (r report) encode() string {
+	data, err := json.Marshal(r)
+	if err != nil {
+		panic(err) // unreachable: integers and bytes can always be encoded
+	}
+	return string(data)
+}
+
+// A member is a parsed member key.
+type member struct {
+	joinedAt int64 // the revision at which the key was created
+	seen     int64
+	holds    typedqueue.Set[string]
+}
+
+// parseMember parses the value of a member key. A member with a malformed report
+// is taken to have seen nothing, which blocks every key.
+func parseMember(joinedAt int64, value []byte) member {
+	var r report
+	if err := json.Unmarshal(value, &r); err != nil {
+		return member{joinedAt: joinedAt}
+	}
+
+	holds := typedqueue.SetOf[string]()
+	for _, key := range r.Holds {
+		holds.Insert(string(key))
+	}
+	return member{joinedAt: joinedAt, seen: max(joinedAt, r.Seen), holds: holds}
+}
+
+// A change is a write to a member key, or its deletion.
+type change struct {
+	revision int64
+	name     string
+	deleted  bool
+	member   member // unless deleted
+}
+
+// An epoch is a period in which no member joins or leaves.
+type epoch struct {
+	start   int64    // the revision at which it began
+	members []string // sorted
+	ownerOf placement
+}
+
+// A view is what one member, self, knows about the group.
+type view struct {
+	self    string
+	place   func(members []string) placement
+	seen    int64             // the revision of the latest change
+	members map[string]member // including self
+	epochs  []epoch           // oldest first; never empty
+}
+
+// newView returns the view of self, given the members at the time it joined.
+func newView(self string, members map[string]member, place func([]string) placement) *view {
+	v := &view{self: self, place: place, seen: members[self].joinedAt, members: members}
+	v.startEpoch()
+	return v
+}
+
+// apply updates v. It must be called for every change, in order.
+func (v *view) apply(c change) {
+	v.seen = c.revision
+	switch {
+	case c.deleted:
+		delete(v.members, c.name)
+		v.startEpoch()
+	case c.member.joinedAt == c.revision:
+		v.members[c.name] = c.member
+		v.startEpoch()
+	default:
+		v.members[c.name] = c.member
+	}
+	v.pruneEpochs()
+}
+
+func (v *view) startEpoch() {
+	names := slices.Sorted(maps.Keys(v.members))
+	v.epochs = append(v.epochs, epoch{start: v.seen, members: names, ownerOf: v.place(names)})
+}
+
+// pruneEpochs drops the epochs whose end all other members have reported seeing.
+func (v *view) pruneEpochs() {
+	seenByAll := v.seen
+	for name, m := range v.members {
+		if name != v.self {
+			seenByAll = min(seenByAll, m.seen)
+		}
+	}
+	for len(v.epochs) > 1 && v.epochs[1].start <= seenByAll {
+		v.epochs = v.epochs[1:]
+	}
+}
+
+func (v *view) currentEpoch() epoch {
+	return v.epochs[len(v.epochs)-1]
+}
+
+// owns reports whether self owns key in the current epoch.
+func (v *view) owns(key string) bool {
+	return v.currentEpoch().ownerOf(key) == v.self
+}
+
+// blocked reports whether another member may hold key.
+func (v *view) blocked(key string) bool {
+	for name, m := range v.members {
+		if name != v.self && v.mayHold(name, m, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayHold reports whether the named member fails either condition for key.
+func (v *view) mayHold(name string, m member, key string) bool {
+	if m.holds.Contains(key) {
+		return true
+	}
+	for _, e := range slices.Backward(v.epochs) {
+		if e.ownerOf(key) == name {
+			return true
+		}
+		if e.start <= m.seen {
+			return false // e is the epoch of the report
+		}
+	}
+	// The report is from before self joined, when m may have owned anything.
+	return true
+}
+
+// nextReport returns the report for self while it holds the keys in held. It
+// reports whether that differs from last in a way that other members care about.
+func (v *view) nextReport(last report, held typedqueue.Set[string]) (next report, changed bool) {
+	notOwned := typedqueue.SetOf[string]()
+	for key := range held {
+		if !v.owns(key) {
+			notOwned.Insert(key)
+		}
+	}
+	next = newReport(v.seen, notOwned)
+
+	lastSeen := max(last.Seen, v.members[v.self].joinedAt)
+	sameEpoch := lastSeen >= v.currentEpoch().start
+	sameHolds := slices.EqualFunc(last.Holds, next.Holds, bytes.Equal)
+	return next, !sameEpoch || !sameHolds
+}

@@ -1,0 +1,229 @@
+package etcd_test
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/typedqueue/contrib/etcd"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const (
+	// longTTL keeps a lease alive even on a loaded machine. Only the tests that
+	// wait for a lease to expire use shortTTL.
+	longTTL  = time.Minute
+	shortTTL = 8 * time.Second
+
+	numWorkers = 4
+)
+
+type (
+	task          = etcd.Task[string]
+	reconcileFunc = etcd.ReconcileFunc[string]
+)
+
+// A stamp identifies a task. The effects in these tests are stamps.
+type stamp struct {
+	Key      string
+	Revision int64 // of the object
+	Member   string
+	Lease    clientv3.LeaseID
+	Epoch    int64
+}
+
+func encodeStamp(task *task) string {
+	data, err := json.Marshal(stamp{
+		Key:      task.Key,
+		Revision: task.Object.Revision,
+		Member:   task.Member,
+		Lease:    task.Lease,
+		Epoch:    task.Epoch,
+	})
+	if err != nil {
+		panic(err)
+	}
+	return string(data)
+}
+
+// decodeStamp returns the zero stamp if data is not a stamp.
+func decodeStamp(data []byte) stamp {
+	var s stamp
+	if err := json.Unmarshal(data, &s); err != nil {
+		return stamp{}
+	}
+	return s
+}
+
+// writeEffect is the reconcile function of most tests.
+func writeEffect(ctx context.Context, task *task) error {
+	if !task.Exists() {
+		_, err := task.Commit(ctx, clientv3.OpDelete(task.EffectKey()))
+		return err
+	}
+	if decodeStamp(task.Effect.Value).Revision == task.Object.Revision {
+		return nil
+	}
+	_, err := task.Commit(ctx, clientv3.OpPut(task.EffectKey(), encodeStamp(task)))
+	return err
+}
+
+// waitReconciled waits until the effects match the current objects, apart from
+// the excluded objects, which must have no effect.
+func (c *cluster) waitReconciled(excluded ...string) {
+	c.t.Helper()
+	retry(c.t, func() error {
+		want := make(map[string]int64)
+		for key, obj := range c.list(prefixes.Source) {
+			if !slices.Contains(excluded, key) {
+				want[key] = obj.Revision
+			}
+		}
+		got := make(map[string]int64)
+		for key, effect := range c.list(prefixes.Effects) {
+			got[key] = decodeStamp([]byte(effect.Value)).Revision
+		}
+		return compare("reconciled revisions", want, got)
+	})
+}
+
+// effectOf returns the effect of key, or the zero stamp if there is none.
+func (c *cluster) effectOf(key string) stamp {
+	c.t.Helper()
+	return decodeStamp([]byte(c.list(prefixes.Effects)[key].Value))
+}
+
+// keyOwnedBy returns a key that owner owns in a group of the given members. It
+// is not one of the keys that putObjects writes.
+func keyOwnedBy(owner string, members []string) string {
+	for i := 0; ; i++ {
+		key := owner + "-" + objectKey(i)
+		if etcd.OwnerOf(key, members) == owner {
+			return key
+		}
+	}
+}
+
+// A replica is a Controller in the test process.
+type replica struct {
+	*etcd.Controller[string]
+	log  *logRecorder
+	stop func() // set by start
+}
+
+func newReplica(t *testing.T, client *clientv3.Client, name string) *replica {
+	r := &replica{Controller: etcd.NewController(client, prefixes, decode), log: &logRecorder{t: t}}
+	r.Name = name
+	r.TTL = longTTL
+	r.Runner.Workers = numWorkers
+	r.Runner.Logger = r.log.logger()
+	return r
+}
+
+func (r *replica) start(t *testing.T, reconcile reconcileFunc) {
+	r.stop = runInBackground(t, func(ctx context.Context) error { return r.Run(ctx, reconcile) })
+}
+
+// startReplica starts a replica with the default settings and its own client.
+func (c *cluster) startReplica(name string, reconcile reconcileFunc) *replica {
+	r := newReplica(c.t, c.newClient(), name)
+	r.start(c.t, reconcile)
+	return r
+}
+
+// waitForGroup waits until the replicas all see each other, and no one else.
+func waitForGroup(t *testing.T, replicas ...*replica) {
+	t.Helper()
+	var names []string
+	for _, r := range replicas {
+		names = append(names, r.Name)
+	}
+	slices.Sort(names)
+	for _, r := range replicas {
+		waitFor(t, "members seen by "+r.Name, names, r.Members)
+	}
+}
+
+// A manualTask is a task that the test works on. It ends when the test sends a
+// result, even if ctx is canceled earlier.
+type manualTask struct {
+	*task
+	ctx    context.Context
+	result chan error
+}
+
+// manualTasks returns a reconcile function that passes its tasks to the test,
+// and a function that waits for the next one.
+func manualTasks(t *testing.T) (reconcile reconcileFunc, next func() manualTask) {
+	tasks := make(chan manualTask)
+	reconcile = func(ctx context.Context, task *task) error {
+		result := make(chan error)
+		select {
+		case tasks <- manualTask{task: task, ctx: ctx, result: result}:
+		case <-t.Context().Done():
+		}
+		select {
+		case err := <-result:
+			return err
+		case <-t.Context().Done():
+			return nil
+		}
+	}
+	next = func() manualTask {
+		t.Helper()
+		return receive(t, "a task", tasks)
+	}
+	return reconcile, next
+}
+
+// startManualReplica creates one object, and starts a replica named "a" whose
+// tasks the test works on.
+func (c *cluster) startManualReplica() (r *replica, nextTask func() manualTask) {
+	c.putObjects(1, "old")
+	reconcile, nextTask := manualTasks(c.t)
+	return c.startReplica("a", reconcile), nextTask
+}
+
+// exclusive wraps a reconcile function that several replicas share. The test
+// fails if a task starts while another for its key is neither finished nor
+// canceled, or if a key changes owner without a higher epoch.
+func exclusive(t *testing.T, reconcile reconcileFunc) reconcileFunc {
+	type attempt struct {
+		*task
+		ctx context.Context
+	}
+	var mu sync.Mutex
+	latest := make(map[string]attempt)
+
+	check := func(cur attempt) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		if cur.ctx.Err() != nil {
+			return // fenced before it got here
+		}
+		prev, ok := latest[cur.Key]
+		latest[cur.Key] = cur
+		if !ok {
+			return
+		}
+		if prev.ctx.Err() == nil {
+			t.Errorf("%s started on %q while %s held it", cur.Member, cur.Key, prev.Member)
+		}
+		if cur.Epoch < prev.Epoch || (cur.Epoch == prev.Epoch && cur.Lease != prev.Lease) {
+			t.Errorf("%q went from %s in epoch %d to %s in epoch %d",
+				cur.Key, prev.Member, prev.Epoch, cur.Member, cur.Epoch)
+		}
+	}
+
+	return func(ctx context.Context, task *task) error {
+		ctx, finish := context.WithCancel(ctx)
+		defer finish()
+
+		check(attempt{task: task, ctx: ctx})
+		return reconcile(ctx, task)
+	}
+}
