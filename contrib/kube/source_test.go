@@ -161,7 +161,10 @@ func TestSourceReportsEveryChange(t *testing.T) {
 
 				got, err := recorder.take()
 				checkEqual(t, "events", got, test.want)
-				if (err != nil) != (test.wantErr != "") || !strings.Contains(fmt.Sprint(err), test.wantErr) {
+				if test.wantErr == "" && err != nil {
+					t.Errorf("source error = %v, want nil", err)
+				}
+				if !strings.Contains(fmt.Sprint(err), test.wantErr) {
 					t.Errorf("source error = %v, want %q", err, test.wantErr)
 				}
 			})

@@ -72,7 +72,9 @@ type fakePodClient struct {
 	created   int
 }
 
-func (c *fakePodClient) Create(_ context.Context, pod *corev1.Pod, _ metav1.CreateOptions) (*corev1.Pod, error) {
+func (c *fakePodClient) Create(
+	_ context.Context, pod *corev1.Pod, _ metav1.CreateOptions,
+) (*corev1.Pod, error) {
 	c.created++
 	pod = pod.DeepCopy()
 	pod.Name = fmt.Sprint(pod.GenerateName, c.created)

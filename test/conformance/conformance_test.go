@@ -104,7 +104,12 @@ func TestCheckRejectsUnexplainedDifferences(t *testing.T) {
 	}{
 		{name: "same number", baseline: result{Tests: 2}, typedqueue: result{Tests: 2, TestsHash: "a"}},
 		{name: "fewer tests", baseline: result{Tests: 2}, typedqueue: result{Tests: 1}, wantErr: true},
-		{name: "other names", baseline: result{TestsHash: "a"}, typedqueue: result{TestsHash: "b"}, wantErr: true},
+		{
+			name:       "other names",
+			baseline:   result{TestsHash: "a"},
+			typedqueue: result{TestsHash: "b"},
+			wantErr:    true,
+		},
 		{name: "known failure", typedqueue: result{Failed: known}},
 		{name: "unknown failure", typedqueue: result{Failed: unknown}, wantErr: true},
 		{name: "broken baseline", baseline: result{Failed: unknown}, wantErr: true},
@@ -172,7 +177,7 @@ func TestMutantsBreakTheQueueOnlyWhenSelected(t *testing.T) {
 	}
 }
 
-func TestModulesProvideEverySuitesDependencies(t *testing.T) {
+func TestModulesProvideSuiteDependencies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("downloads Kubernetes and the other projects")
 	}

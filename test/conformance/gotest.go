@@ -58,7 +58,9 @@ func (j testJob) run(ctx context.Context, ws workspace) (*result, error) {
 }
 
 // runAttempt runs the tests of packages once and adds their outcomes to t.
-func (j testJob) runAttempt(ctx context.Context, ws workspace, t *tally, attempt int, packages []string) error {
+func (j testJob) runAttempt(
+	ctx context.Context, ws workspace, t *tally, attempt int, packages []string,
+) error {
 	args, err := j.commandLine(ws, attempt)
 	if err != nil {
 		return err

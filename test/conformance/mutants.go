@@ -131,7 +131,8 @@ func writeMutatedCopy(dir string) error {
 
 	for _, m := range mutants {
 		if n := strings.Count(files[mutatedFile], m.before); n != 1 {
-			return fmt.Errorf("mutant %s: %q occurs %d times in %s, want 1", m.Name, m.before, n, mutatedFile)
+			return fmt.Errorf("mutant %s: %q occurs %d times in %s, want 1",
+				m.Name, m.before, n, mutatedFile)
 		}
 		mutated := fmt.Sprintf("if mutantTriggers(%q) { %s }; %s", m.Name, m.bug, m.before)
 		files[mutatedFile] = strings.Replace(files[mutatedFile], m.before, mutated, 1)
