@@ -1,0 +1,172 @@
+package bench
+
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"k8s.io/client-go/util/workqueue"
+
+	"example.com/typedqueue"
+)
+
+// The queues of all three libraries implement client-go's interfaces.
+type (
+	queue             = workqueue.TypedInterface[string]
+	delayingQueue     = workqueue.TypedDelayingInterface[string]
+	rateLimitingQueue = workqueue.TypedRateLimitingInterface[string]
+)
+
+var queues = map[string]func() queue{
+	"typedqueue":         func() queue { return new(typedqueue.Queue[string]) },
+	"client-go":          func() queue { return workqueue.NewTyped[string]() },
+	"controller-runtime": func() queue { return newPriorityQueue() },
+}
+
+var delayingQueues = map[string]func() delayingQueue{
+	"typedqueue":         func() delayingQueue { return new(typedqueue.DelayingQueue[string]) },
+	"client-go":          func() delayingQueue { return workqueue.NewTypedDelayingQueue[string]() },
+	"controller-runtime": func() delayingQueue { return newPriorityQueue() },
+}
+
+func BenchmarkQueue(b *testing.B) {
+	items := makeItems(benchItems)
+
+	b.Run("Cycle", func(b *testing.B) {
+		compare(b, queues, func(b *testing.B, newQueue func() queue) {
+			q := newQueue()
+			defer q.ShutDown()
+			measure(b, func() { cycle(q, items) })
+		})
+	})
+
+	b.Run("DuplicateAdd", func(b *testing.B) {
+		compare(b, queues, func(b *testing.B, newQueue func() queue) {
+			q := newQueue()
+			defer q.ShutDown()
+
+			// Use copies, since strings that share memory compare faster.
+			addAll(q, makeItems(benchItems))
+			measure(b, func() { addAll(q, items) })
+		})
+	})
+
+	b.Run("AddAfter", func(b *testing.B) {
+		compare(b, delayingQueues, func(b *testing.B, newQueue func() delayingQueue) {
+			measure(b, func() {
+				q := newQueue()
+				defer q.ShutDown()
+				scheduleAll(q, items)
+			})
+		})
+	})
+}
+
+// cycle calls Add, Get and Done for one item after another.
+func cycle(q queue, items []string) {
+	for _, item := range items {
+		q.Add(item)
+		next, _ := q.Get()
+		q.Done(next)
+	}
+}
+
+// addAll adds items and waits until q has stored them.
+func addAll(q queue, items []string) {
+	for _, item := range items {
+		q.Add(item)
+	}
+	q.Len() // controller-runtime buffers additions, and Len flushes the buffer.
+}
+
+// scheduleAll adds items with delays between one and two hours, and waits until
+// q has stored them. Every call uses the same sequence of delays.
+func scheduleAll(q delayingQueue, items []string) {
+	random := rand.New(rand.NewPCG(1, 1))
+	for _, item := range items {
+		q.AddAfter(item, time.Hour+time.Duration(random.Int64N(int64(time.Hour))))
+	}
+
+	// client-go and controller-runtime pass these calls, in order, to another
+	// goroutine. When one more item comes out, that goroutine has caught up.
+	q.AddAfter("sentinel", time.Nanosecond)
+	sentinel, _ := q.Get()
+	q.Done(sentinel)
+}
+
+func TestCycleCompletesEveryItem(t *testing.T) {
+	items := makeItems(testItems)
+	for name, newQueue := range queues {
+		t.Run(name, func(t *testing.T) {
+			q := &recordingQueue{queue: newQueue()}
+			defer q.ShutDown()
+
+			cycle(q, items)
+			if diff := cmp.Diff(items, q.completed); diff != "" {
+				t.Errorf("completed items (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestAddAllQueuesEveryItemOnce(t *testing.T) {
+	items := makeItems(testItems)
+	for name, newQueue := range queues {
+		t.Run(name, func(t *testing.T) {
+			q := newQueue()
+			defer q.ShutDown()
+
+			addAll(q, items)
+			addAll(q, items)
+			if diff := cmp.Diff(items, drain(q)); diff != "" {
+				t.Errorf("ready items (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestScheduleAllDelaysEveryItem(t *testing.T) {
+	items := makeItems(testItems)
+	for name, newQueue := range delayingQueues {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q := newQueue()
+				defer q.ShutDown()
+
+				scheduleAll(q, items)
+				if got := q.Len(); got != 0 {
+					t.Errorf("Len() = %d before any item is due, want 0", got)
+				}
+
+				time.Sleep(2 * time.Hour)
+				synctest.Wait()
+				if diff := cmp.Diff(items, drain(q), anyOrder); diff != "" {
+					t.Errorf("ready items (-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}
+
+// A recordingQueue is a queue that records the calls to Done.
+type recordingQueue struct {
+	queue
+	completed []string
+}
+
+func (q *recordingQueue) Done(item string) {
+	q.completed = append(q.completed, item)
+	q.queue.Done(item)
+}
+
+// drain removes and returns the items that are ready.
+func drain(q queue) []string {
+	items := make([]string, q.Len())
+	for i := range items {
+		items[i], _ = q.Get()
+		q.Done(items[i])
+	}
+	return items
+}
