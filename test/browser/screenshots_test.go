@@ -61,7 +61,7 @@ func TestDebugPageScreenshots(t *testing.T) {
 
 func TestPlayScreenshots(t *testing.T) {
 	tab := openPlay(t)
-	tab.resize(720, 545)
+	tab.resize(720, 565)
 	captions := []string{
 		"becomes ready", "Worker 1 gets", "marked dirty", "already dirty",
 		"Worker 1 is done", "Worker 2 gets", "Worker 2 is done",

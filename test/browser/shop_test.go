@@ -63,7 +63,7 @@ func recordShop(t *testing.T, queries ...string) recording {
 
 		time.Sleep(50 * time.Millisecond) // keeps samples from coinciding with additions
 		go p.Record(ctx)
-		time.Sleep(5*time.Minute + 1250*time.Millisecond) // between two samples
+		time.Sleep(5*time.Minute + 1200*time.Millisecond) // between two samples
 		catalog.Replace([]string{"sku/1", "sku/2", "sku/3"})
 
 		for _, query := range queries {
