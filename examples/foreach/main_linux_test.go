@@ -59,8 +59,9 @@ func TestUnwritableOutputIsFailure(t *testing.T) {
 
 func TestWatchSurvivesInotifyOverflow(t *testing.T) {
 	p := newProgram(t, "a", ".noise0", ".noise1")
+	setting := openFile(t, "/proc/sys/fs/inotify/max_queued_events", os.O_RDONLY)
 	var maxEvents int
-	_, err := fmt.Fscan(openFile(t, "/proc/sys/fs/inotify/max_queued_events", os.O_RDONLY), &maxEvents)
+	_, err := fmt.Fscan(setting, &maxEvents)
 	must(t, err)
 	p.watch(".", "cat")
 	p.waitForLog("1 done")
