@@ -178,17 +178,17 @@ func TestCommandThatRewritesItsFileSettles(t *testing.T) {
 	for _, ending := range []string{"true", "false"} {
 		t.Run(ending, func(t *testing.T) {
 			p := newProgram(t, "a")
-			script := `cat "$0"; echo formatted >"$0"; ` + ending
+			script := `cat "$0"; echo "${0#./}-fixed" >"$0"; ` + ending
 			p.watch("-workers=2", "-attempts=1", ".", "sh", "-c", script)
-			p.waitForOutput("a", "formatted")
+			p.waitForOutput("a", "a-fixed")
 
 			// This takes long enough for a third run on the first file to show.
 			p.write("b", "b")
-			p.waitForOutput("a", "formatted", "b", "formatted")
+			p.waitForOutput("a", "a-fixed", "b", "b-fixed")
 
 			// The command has seen this content before, but has since undone it.
 			p.write("a", "a")
-			p.waitForOutput("a", "formatted", "b", "formatted", "a", "formatted")
+			p.waitForOutput("a", "a-fixed", "b", "b-fixed", "a", "a-fixed")
 		})
 	}
 }
