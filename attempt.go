@@ -27,7 +27,7 @@ type attempt[T comparable] struct {
 func (a *attempt[T]) failure() Failure[T] {
 	return Failure[T]{
 		Item:      a.item,
-		Err:       a.result.errWithoutMarkers(),
+		Err:       a.result.errHidingMarkers(),
 		Attempt:   a.decision.streak,
 		RetryIn:   a.retryIn,
 		Discarded: a.decision.action == actionDiscard,
@@ -41,7 +41,7 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 	q.setHistoryLocked(e, a.decision.history)
 
 	switch a.decision.action {
-	case actionFinish:
+	case actionSucceed:
 		q.stats.Succeeded++
 		forget(q.Limiter, e.item)
 		if a.result.requeue {
@@ -61,7 +61,7 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 	}
 
 	if a.result.retryAfter > 0 {
-		e.delayRetry(a.endedAt.add(a.result.retryAfter))
+		e.extendHardBackoff(a.endedAt.add(a.result.retryAfter))
 	}
 	if !e.dirty || q.phase != phaseOpen {
 		return 0
@@ -83,10 +83,10 @@ func (q *RateLimitingQueue[T]) discardLocked(a *attempt[T]) {
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
 		delay := q.backoffLocked(e.item, a.decision.streak, a.jitter)
-		e.delayRetry(a.endedAt.add(delay))
+		e.extendHardBackoff(a.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {
-		e.delayRetry(a.endedAt.add(discardCooldown))
+		e.extendHardBackoff(a.endedAt.add(discardCooldown))
 	}
 	forget(q.Limiter, e.item)
 }

@@ -179,7 +179,7 @@ func TestStoreWaitForPanicsOnNilArgument(t *testing.T) {
 	s := NewStore(revisionKey)
 	always := func(revision, bool) bool { return true }
 	checkPanics(t, "nil context", func() { s.WaitFor(nilContext, "a", always) })
-	checkPanics(t, "nil function", func() { s.WaitFor(t.Context(), "a", nil) })
+	checkPanics(t, "nil condition", func() { s.WaitFor(t.Context(), "a", nil) })
 }
 
 func TestInformerPanicsOnNilArgument(t *testing.T) {
@@ -193,7 +193,7 @@ func TestInformerPanicsOnNilArgument(t *testing.T) {
 	noItems := func(string, revision) []string { return nil }
 	checkPanics(t, "nil queue", func() { inf.Feed(nil) })
 	checkPanics(t, "nil informer", func() { FeedFunc(nil, &q, noItems) })
-	checkPanics(t, "nil function", func() { FeedFunc(inf, &q, nil) })
+	checkPanics(t, "nil items function", func() { FeedFunc(inf, &q, nil) })
 	if q.Stats().Paused {
 		t.Error("Paused = true, want false")
 	}

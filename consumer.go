@@ -18,24 +18,26 @@ type consumer[T comparable] struct {
 	// with the queue locked, so that it reflects the order of completion.
 	discards *discardLog[T]
 
-	// inFlight holds the attempts that have started. The worker must set their
-	// results and then complete them.
-	inFlight []attempt[T]
-
-	// toReport holds the completed attempts that have to be logged or passed to
-	// a callback. The worker must do that and then call endReport.
-	toReport []attempt[T]
+	// The consumer lends these slices to its worker and then reuses them.
+	batch    []attempt[T] // started but not completed
+	toReport []attempt[T] // completed but not reported
 }
 
-// start blocks until an item is ready, and then starts a batch of attempts. It
-// reports false if ctx is done or the queue has nothing more to deliver.
-func (c *consumer[T]) start(ctx context.Context) bool {
+// start blocks until an item is ready, and then starts and returns a batch of
+// attempts. The worker must record their results and call complete. The batch
+// is empty if ctx is done or the queue has nothing more to deliver.
+func (c *consumer[T]) start(ctx context.Context) (batch []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
-	return c.waitReadyLocked(ctx) && c.tryStartLocked(ctx)
+
+	if !c.waitReadyLocked(ctx) {
+		return nil
+	}
+	return c.tryStartLocked(ctx)
 }
 
-// waitReady is the first half of start: it waits but takes no item.
+// waitReady is the first half of start. It waits for a ready item without
+// taking it, and reports whether there is one.
 func (c *consumer[T]) waitReady(ctx context.Context) bool {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
@@ -45,43 +47,46 @@ func (c *consumer[T]) waitReady(ctx context.Context) bool {
 	return ready
 }
 
-// tryStart is the second half of start: it never blocks, and reports whether it
-// started any attempt.
-func (c *consumer[T]) tryStart(ctx context.Context) bool {
+// tryStart is the second half of start. It never blocks, and returns an empty
+// batch if no item is ready.
+func (c *consumer[T]) tryStart(ctx context.Context) (batch []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
 	return c.tryStartLocked(ctx)
 }
 
-// complete completes the attempts in flight according to their results.
-func (c *consumer[T]) complete() {
+// complete completes the current batch according to its results. It returns the
+// attempts that have to be logged or passed to a callback. If there are any,
+// the worker must do that and then call endReport.
+func (c *consumer[T]) complete() (toReport []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
-	c.completeLocked()
+	return c.completeLocked()
 }
 
 // completeAndTryStart is complete followed, if there is nothing to report, by
-// tryStart. It lets a busy worker lock the queue only once per batch.
-func (c *consumer[T]) completeAndTryStart(ctx context.Context) {
+// tryStart, in one critical section.
+func (c *consumer[T]) completeAndTryStart(ctx context.Context) (toReport, next []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
 
-	c.completeLocked()
-	if len(c.toReport) == 0 {
-		c.tryStartLocked(ctx)
+	if toReport := c.completeLocked(); len(toReport) > 0 {
+		return toReport, nil
 	}
+	return nil, c.tryStartLocked(ctx)
 }
 
-// endReport records that the attempts in c.toReport have been reported.
+// endReport records that the attempts returned by complete have been reported.
 func (c *consumer[T]) endReport() {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
 
 	c.queue.unreported -= len(c.toReport)
 	c.queue.wakeIfFinishedLocked()
-	c.toReport = emptySlice(c.toReport)
+	c.toReport = resetSlice(c.toReport)
 }
 
+// waitReadyLocked implements waitReady. It releases the mutex while it waits.
 func (c *consumer[T]) waitReadyLocked(ctx context.Context) bool {
 	q := c.queue
 	for ctx.Err() == nil && !q.exhaustedLocked() {
@@ -89,33 +94,40 @@ func (c *consumer[T]) waitReadyLocked(ctx context.Context) bool {
 			return true
 		}
 		// stopWhenFinished wakes us when ctx is done, which is much cheaper
-		// than subscribing to ctx every time a worker goes idle.
+		// than subscribing to ctx for every wait.
 		q.getters.wait(context.Background(), &q.mu)
 	}
 	return false
 }
 
-func (c *consumer[T]) tryStartLocked(ctx context.Context) bool {
+// tryStartLocked implements tryStart.
+func (c *consumer[T]) tryStartLocked(ctx context.Context) []attempt[T] {
 	if ctx.Err() != nil {
-		return false
+		return nil
 	}
-	for len(c.inFlight) < c.batchSize && c.queue.canGetLocked() {
+	for len(c.batch) < c.batchSize && c.queue.canGetLocked() {
 		e, waited := c.queue.getLocked()
 		e.runnerOwned = true
-		c.inFlight = append(c.inFlight, attempt[T]{item: e.item, entry: e, waited: waited})
+		c.batch = append(c.batch, attempt[T]{item: e.item, entry: e, waited: waited})
 	}
-	return len(c.inFlight) > 0
+	return c.batch
 }
 
-func (c *consumer[T]) completeLocked() {
+// completeLocked implements complete. For each attempt it decides on an action,
+// applies that action, and then does what Done would do.
+func (c *consumer[T]) completeLocked() []attempt[T] {
 	q := c.queue
-	for i := range c.inFlight {
-		a := &c.inFlight[i]
+	for i := range c.batch {
+		a := &c.batch[i]
 		if a.entry == nil {
-			continue // completed by a call that the Limiter ended with Goexit
+			// If the Limiter calls Goexit, handleGoexit runs this loop again.
+			// Skip the attempts that were completed the first time.
+			continue
 		}
 
-		if !a.entry.canceled {
+		if a.entry.canceled {
+			a.decision = decision{action: actionIgnore}
+		} else {
 			a.decision = decide(&a.result, a.entry.history(), c.maxAttempts)
 			a.retryIn = q.applyLocked(a)
 		}
@@ -125,16 +137,17 @@ func (c *consumer[T]) completeLocked() {
 		if c.discards != nil {
 			c.discards.update(a)
 		}
-		if a.result.outcome != outcomeSuccess || q.OnDone != nil {
+		if a.result.kind != resultSuccess || q.OnDone != nil {
 			c.toReport = append(c.toReport, *a)
 			q.unreported++
 		}
 	}
-	c.inFlight = emptySlice(c.inFlight)
+	c.batch = resetSlice(c.batch)
+	return c.toReport
 }
 
 // stopWhenFinished blocks until a run has nothing left to wait for or ctx is
-// done. It then calls stop, which must cancel ctx, and wakes the idle workers.
+// done. It then calls stop, which must cancel ctx, and wakes the waiting workers.
 // It reports whether the queue was open and idle at that point.
 //
 // stop is called with the queue locked, so that no worker takes an item that is
@@ -147,41 +160,9 @@ func (q *Queue[T]) stopWhenFinished(ctx context.Context, untilIdle bool, stop fu
 		q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
 	}
 	q.idleWaiters.waitUntil(ctx, &q.mu, func() bool {
-		return q.idleLocked() || q.phase == phaseDrained || q.abandonedLocked()
+		return q.idleLocked() || q.phase == phaseDrained || q.shutDownWhileBlockedLocked()
 	})
 	stop()
 	q.getters.broadcast()
 	return q.phase == phaseOpen && q.idleLocked()
-}
-
-// A discardLog holds the items that were discarded and have not succeeded since.
-type discardLog[T comparable] struct {
-	// failures treats all values as equal, so it pops them in the order in
-	// which they were set.
-	failures *Heap[T, Failure[T]]
-}
-
-func newDiscardLog[T comparable]() *discardLog[T] {
-	allEqual := func(a, b Failure[T]) int { return 0 }
-	return &discardLog[T]{failures: NewHeap[T](allEqual)}
-}
-
-// update records a completed attempt.
-func (l *discardLog[T]) update(a *attempt[T]) {
-	switch a.decision.action {
-	case actionDiscard:
-		l.failures.Set(a.item, a.failure())
-	case actionFinish:
-		l.failures.Delete(a.item)
-	}
-}
-
-// takeAll removes and returns the last failure of each item, oldest first.
-func (l *discardLog[T]) takeAll() []Failure[T] {
-	var failures []Failure[T]
-	for l.failures.Len() > 0 {
-		_, failure, _ := l.failures.Pop()
-		failures = append(failures, failure)
-	}
-	return failures
 }

@@ -26,7 +26,8 @@ func TestReadmeProgramPrintsDocumentedOutput(t *testing.T) {
 // The Go blocks of the guide form one test file, apart from its imports.
 func TestGuideCodeCompilesAndPasses(t *testing.T) {
 	imports := []string{
-		"context", "errors", "fmt", "net/http", "sync", "testing", "testing/synctest", "time",
+		"context", "errors", "fmt", "net/http", "os", "os/signal",
+		"sync", "syscall", "testing", "testing/synctest", "time",
 		"example.com/typedqueue", "golang.org/x/time/rate",
 	}
 	var source strings.Builder

@@ -3,7 +3,6 @@ package typedqueue
 import (
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"strings"
 	"time"
 )
@@ -64,9 +63,11 @@ func (e *RetryAfterError) Error() string {
 func (e *RetryAfterError) Unwrap() error { return e.Err }
 
 // RequeueAfter reports success and asks a [Runner] to add the item again after
-// d, or immediately if d is not positive. Use it for periodic work. The request
-// is dropped if the item was added during the attempt or becomes ready sooner.
-// RunUntilIdle, WaitIdle and Drain do not wait for d to elapse.
+// d, or immediately if d is not positive. Use it for periodic work, and leave
+// [Runner.MaxAttempts] at zero, because a discard ends the cycle just as
+// returning nil does. The request is dropped if the item was added during the
+// attempt or becomes ready sooner. RunUntilIdle, WaitIdle and Drain do not wait
+// for d to elapse.
 //
 // RequeueAfter returns a [*RequeueAfterError].
 func RequeueAfter(d time.Duration) error {
@@ -93,7 +94,7 @@ func (e *RequeueAfterError) Error() string {
 // ItemErrors applies to every item of the batch.
 type ItemErrors[T comparable] map[T]error
 
-// Error returns the number of items that have an error.
+// Error returns a message that says how many items have an error.
 func (e ItemErrors[T]) Error() string {
 	return fmt.Sprintf("typedqueue: errors for %d items", e.numErrors())
 }
@@ -153,6 +154,7 @@ func (e *IncompleteError[T]) Unwrap() []error {
 	return errs
 }
 
+// hidesMarkers implements markerHider.
 func (*IncompleteError[T]) hidesMarkers() {}
 
 // summarize formats v as one short line.
@@ -171,7 +173,7 @@ type PanicError struct {
 	// Value is the value that was passed to panic.
 	Value any
 
-	// Stack is the goroutine's stack trace, as formatted by [debug.Stack].
+	// Stack is the goroutine's stack trace, as formatted by [runtime/debug.Stack].
 	Stack []byte
 }
 
@@ -184,36 +186,4 @@ func (e *PanicError) Error() string {
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
-}
-
-// catchPanic calls f. It returns a *PanicError if f panics, and nil otherwise.
-func catchPanic(f func()) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-	}()
-	f()
-	return nil
-}
-
-// errGoexit reports that a callback ended one of our goroutines, as t.Fatal
-// does in a test.
-var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
-
-// catchGoexit calls f. If f calls runtime.Goexit, cleanup runs before the
-// goroutine exits. If f panics, the panic continues and cleanup does not run.
-func catchGoexit(f, cleanup func()) {
-	returned := false
-	defer func() {
-		// Recovering is the only way to tell a panic from Goexit.
-		if v := recover(); v != nil {
-			panic(v)
-		}
-		if !returned {
-			cleanup()
-		}
-	}()
-	f()
-	returned = true
 }

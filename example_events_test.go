@@ -50,10 +50,12 @@ func (s *eventSender) add(device, event string) {
 // returns an error if events remain in the queue.
 func (s *eventSender) run(ctx context.Context) error {
 	const numWorkers = 16
+	process := func(_ string, b *backlog, _ bool) error { return s.flush(ctx, b) }
+	logError := func(device string, err error) { log.Printf("sending to %s: %v", device, err) }
 
 	var workers sync.WaitGroup
 	for range numWorkers {
-		workers.Go(func() { s.consume(ctx) })
+		workers.Go(func() { s.queue.PopLoop(ctx, process, logError) })
 	}
 	workers.Wait()
 
@@ -61,21 +63,6 @@ func (s *eventSender) run(ctx context.Context) error {
 		return fmt.Errorf("%d devices have unsent events", n)
 	}
 	return nil
-}
-
-// consume is the loop of one worker.
-func (s *eventSender) consume(ctx context.Context) {
-	for ctx.Err() == nil {
-		err := s.queue.Pop(ctx, func(_ string, b *backlog, _ bool) error {
-			return s.flush(ctx, b)
-		})
-		if errors.Is(err, typedqueue.ErrShutDown) {
-			return
-		}
-		if err != nil && ctx.Err() == nil {
-			log.Print(err) // keep going: a later Pop retries the backlog
-		}
-	}
 }
 
 // flush sends and removes the events of b, up to the first that needs a retry.
@@ -91,7 +78,7 @@ func (s *eventSender) flush(ctx context.Context, b *backlog) error {
 			// Returning err would discard the later events too.
 			log.Printf("skipping %q for %s: %v", b.events[0], b.device, err)
 		case err != nil:
-			return fmt.Errorf("sending to %s: %w", b.device, err)
+			return err
 		}
 		b.events = b.events[1:]
 	}

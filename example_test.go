@@ -212,18 +212,13 @@ func ExampleFIFO() {
 	q.Add(repo{name: "api", owner: "eve"}) // replaces the first and keeps its position
 	q.ShutDown()                           // Pop still delivers what is pending
 
-	ctx := context.Background()
-	for ctx.Err() == nil {
-		err := q.Pop(ctx, func(name string, r repo, _ bool) error {
-			fmt.Println(name, r.owner)
-			return nil
-		})
-		if errors.Is(err, typedqueue.ErrShutDown) {
-			break
-		}
-		if err != nil {
-			log.Print(err) // keep going: a later Pop retries the object
-		}
+	process := func(name string, r repo, _ bool) error {
+		fmt.Println(name, r.owner)
+		return nil // an error is retried with backoff
+	}
+	logError := func(name string, err error) { log.Printf("%s: %v", name, err) }
+	if err := q.PopLoop(context.Background(), process, logError); err != nil {
+		log.Fatal(err)
 	}
 	// Output:
 	// api eve
@@ -233,26 +228,30 @@ func ExampleFIFO() {
 func ExampleDeltaFIFO() {
 	type repo struct{ name, owner string }
 
-	q := typedqueue.NewDeltaFIFO(func(r repo) string { return r.name })
+	repoName := func(r repo) string { return r.name }
+	repos := typedqueue.NewStore(repoName)
+	q := typedqueue.NewDeltaFIFO(repoName)
+	q.KnownObjects = repos // deletions of unknown objects are ignored
+
 	q.Add(repo{name: "api", owner: "ann"})
 	q.Update(repo{name: "api", owner: "bob"})
 	q.Delete(repo{name: "api", owner: "bob"})
 	q.ShutDown() // Pop still delivers what is pending
 
-	ctx := context.Background()
-	for ctx.Err() == nil {
-		err := q.Pop(ctx, func(name string, deltas typedqueue.Deltas[repo], _ bool) error {
-			for _, d := range deltas {
-				fmt.Println(name, d.Type, d.Object.owner)
+	process := func(name string, deltas typedqueue.Deltas[repo], _ bool) error {
+		for _, d := range deltas {
+			fmt.Println(name, d.Type, d.Object.owner)
+			if d.Type == typedqueue.Deleted {
+				repos.DeleteKey(name)
+			} else {
+				repos.Add(d.Object)
 			}
-			return nil
-		})
-		if errors.Is(err, typedqueue.ErrShutDown) {
-			break
 		}
-		if err != nil {
-			log.Print(err) // keep going: a later Pop retries all of the deltas
-		}
+		return nil
+	}
+	logError := func(name string, err error) { log.Printf("%s: %v", name, err) }
+	if err := q.PopLoop(context.Background(), process, logError); err != nil {
+		log.Fatal(err)
 	}
 	// Output:
 	// api Added ann

@@ -20,9 +20,13 @@ const backgroundPriority = -1
 // objects in the initial list have priority -1, and so do resyncs, so that real
 // changes, which have priority 0, do not wait behind them.
 //
-// Feed pauses q until the Informer has synced, so a worker never mistakes an
-// object that has not been listed yet for a deleted one. The Informer must
-// therefore be run, usually through [Runner.Informers]. Feed panics if q is nil.
+// Feed pauses q until the Informer has synced, so that workers do not mistake
+// an empty Store for the deletion of every object. The Informer must therefore
+// be run, usually through [Runner.Informers]. Feed panics if q is nil.
+//
+// After that, each Store still lags its Source, independently of any other.
+// Before destroying something because an object is missing, confirm its absence
+// with [Informer.Refresh] or with the Source itself.
 func (inf *Informer[K, V]) Feed(q FeedTarget[K]) {
 	FeedFunc(inf, q, func(key K, _ V) []K { return []K{key} })
 }
@@ -37,7 +41,7 @@ func FeedFunc[T, K comparable, V any](inf *Informer[K, V], q FeedTarget[T], item
 	case q == nil:
 		panic("typedqueue: nil queue")
 	case itemsFunc == nil:
-		panic("typedqueue: nil function for itemsFunc")
+		panic("typedqueue: nil items function")
 	}
 
 	handle := func(ev event[K, V]) {

@@ -1,12 +1,15 @@
 package typedqueue
 
 import (
+	"context"
 	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 	"weak"
+
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 type revisionFIFO = FIFO[string, revision]
@@ -473,4 +476,46 @@ func TestFIFOReleasesOldObjectsOfActiveKey(t *testing.T) {
 	runtime.GC()
 	checkEqual(t, "processed object", processed.Value(), nil)
 	checkPops(t, q, &a3)
+}
+
+func TestPopLoopOutlastsFailuresAndEndsAtShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFIFO(revisionKey)
+		q.Add(a1)
+		q.ShutDown()
+
+		// The last two come from process, so they must not end the loop.
+		errs := []error{errTest, ErrShutDown, context.Canceled}
+		backend := fakeBackend[revision]{results: errs}
+		process := func(_ string, obj revision, _ bool) error { return backend.call(t.Context(), obj) }
+		reported := make(map[string][]error)
+		onError := func(key string, err error) { reported[key] = append(reported[key], err) }
+
+		if err := q.PopLoop(t.Context(), process, onError); err != nil {
+			t.Errorf("PopLoop() = %v, want nil", err)
+		}
+		checkEqual(t, "attempts", backend.args, []revision{a1, a1, a1, a1})
+		checkEqual(t, "errors", reported, map[string][]error{"a": errs}, cmpopts.EquateErrors())
+	})
+}
+
+func TestPopLoopKeepsUnfinishedObjectsWhenContextIsDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFIFO(revisionKey)
+		q.Add(a1)
+		fail := func(string, revision, bool) error { return errTest }
+
+		err := q.PopLoop(stopAfter(t, time.Minute), fail, func(string, error) {})
+		checkErrorIs(t, "PopLoop()", err, context.DeadlineExceeded)
+		checkEqual(t, "List()", q.List(), []revision{a1})
+	})
+}
+
+func TestPopLoopRejectsNilFunctions(t *testing.T) {
+	process := func(string, revision, bool) error { return nil }
+	onError := func(string, error) {}
+
+	checkPanics(t, "nil process", func() { NewFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
+	checkPanics(t, "nil process", func() { NewDeltaFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
+	checkPanics(t, "nil error", func() { NewFIFO(revisionKey).PopLoop(t.Context(), process, nil) })
 }

@@ -125,3 +125,18 @@ func (r *logRecorder) lines() []string {
 	defer r.mu.Unlock()
 	return slices.Clone(r.recorded)
 }
+
+// checkErrorIs reports an error unless errors.Is(got, want).
+func checkErrorIs(t testing.TB, what string, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("%s = %v, want %v", what, got, want)
+	}
+}
+
+// stopAfter returns a context that is done after d, with the cause errStopped.
+func stopAfter(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeoutCause(t.Context(), d, errStopped)
+	t.Cleanup(cancel)
+	return ctx
+}

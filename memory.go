@@ -25,9 +25,9 @@ func shrinkSlice[E any](s []E) []E {
 	return s
 }
 
-// emptySlice returns s with length zero, for reuse. It clears the elements so
+// resetSlice returns s with length zero, for reuse. It clears the elements so
 // that what they point to can be collected.
-func emptySlice[E any](s []E) []E {
+func resetSlice[E any](s []E) []E {
 	clear(s)
 	return s[:0]
 }

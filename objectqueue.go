@@ -26,26 +26,29 @@ type objectQueue[K comparable, P any] struct {
 	free       freeList[objectEntry[K, P]]
 
 	shutDown    bool
-	consumers   waitList // goroutines waiting in Pop
+	getters     waitList // goroutines waiting in Pop
 	idleWaiters waitList // goroutines waiting for entries to be empty
 	initial     initialList[K]
-	stats       Stats // the counters and Failing; Stats computes the rest
+
+	// stats stores only the counters and Failing. The Stats method fills in
+	// the other fields.
+	stats Stats
 }
 
 // An objectEntry is the record of a key that is dirty, processing or both.
 type objectEntry[K comparable, P any] struct {
 	links[*objectEntry[K, P]] // in objectQueue.ready or objectQueue.processing
 
-	key      K
-	pending  P // payload of the next attempt, if dirty is set
-	inFlight P // payload of the attempt in flight
-	history  history
-	state    state
-	dirty    bool
+	key     K
+	pending P // payload of the next attempt, if dirty is set
+	current P // payload of the attempt in flight
+	history history
+	state   state
+	dirty   bool
 
 	// These describe the attempt in flight. Only FIFO sets them.
 	canceled   bool // the key was deleted, so the result is to be ignored
-	superseded bool // the key was replaced, so inFlight is not to be retried
+	superseded bool // the key was replaced, so current is not to be retried
 }
 
 // takePending removes and returns e's pending payload.
@@ -86,9 +89,9 @@ func (q *objectQueue[K, P]) admitLocked(n int) bool {
 	return !q.shutDown
 }
 
-// markDirtyLocked marks key dirty and returns its entry, whose pending payload
-// the caller must set. A key that is ready or delayed stays where it is.
-func (q *objectQueue[K, P]) markDirtyLocked(key K) *objectEntry[K, P] {
+// addLocked marks key dirty and returns its entry, whose pending payload
+// the caller must set. A new key is enqueued; any other stays where it is.
+func (q *objectQueue[K, P]) addLocked(key K) *objectEntry[K, P] {
 	e := q.entries.get(key)
 	if e == nil {
 		e = q.free.get()
@@ -109,7 +112,7 @@ func (q *objectQueue[K, P]) markDirtyLocked(key K) *objectEntry[K, P] {
 func (q *objectQueue[K, P]) enqueueLocked(e *objectEntry[K, P]) {
 	e.state = stateReady
 	q.ready.pushBack(e)
-	q.consumers.signal()
+	q.getters.signal()
 }
 
 // pendingLocked returns key's pending payload, if it has one.
@@ -128,47 +131,77 @@ func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
 		return
 	}
 	if _, ok := q.pendingLocked(key); !ok {
-		q.markDirtyLocked(key).pending = payload
+		q.addLocked(key).pending = payload
 		q.initial.seal()
 	}
 }
 
+// A popFunc processes the payload of one key.
+type popFunc[K comparable, P any] func(key K, payload P, initial bool) error
+
 // pop implements Pop.
-func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], process func(K, P, bool) error) error {
-	q.checkInitialized()
-	checkContext(ctx)
+func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], process popFunc[K, P]) error {
 	e, initial, err := q.startAttempt(ctx)
 	if err != nil {
 		return err
 	}
+	return q.runAttempt(e, initial, policy, process)
+}
 
-	r := result{outcome: outcomeFailure} // in case process panics
+// popLoop implements PopLoop.
+func (q *objectQueue[K, P]) popLoop(
+	ctx context.Context, policy retryPolicy[K, P], process popFunc[K, P], onError func(K, error),
+) error {
+	if onError == nil {
+		panic("typedqueue: nil error function")
+	}
+	for {
+		e, initial, err := q.startAttempt(ctx)
+		if err == ErrShutDown {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		key := e.key // e may be recycled when the attempt ends
+		if err := q.runAttempt(e, initial, policy, process); err != nil {
+			onError(key, err)
+		}
+	}
+}
+
+// runAttempt calls process for e, completes the attempt and returns its error.
+func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, policy retryPolicy[K, P], process popFunc[K, P]) error {
+	r := result{kind: resultFailure} // in case process panics
 	defer func() { q.completeAttempt(e, initial, r, policy) }()
 
-	// Neither e.key nor e.inFlight changes during the attempt.
-	r = classify(process(e.key, e.inFlight, initial))
+	// Neither e.key nor e.current changes during the attempt.
+	r = classify(process(e.key, e.current, initial))
 	if r.requeue {
 		// A success consumes the payload, so there would be nothing to requeue.
-		r.outcome = max(r.outcome, outcomeFailure)
+		r.kind = max(r.kind, resultFailure)
 	}
-	if r.outcome == outcomeSuccess {
+	if r.kind == resultSuccess {
 		return nil
 	}
-	return r.errWithoutMarkers()
+	return r.errHidingMarkers()
 }
 
 // startAttempt waits for a ready key and marks it as processing. It also
 // reports whether the key is part of the initial list.
 func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K, P], initial bool, err error) {
+	q.checkInitialized()
+	checkContext(ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.consumers.waitUntil(ctx, &q.mu, func() bool {
+	q.getters.waitUntil(ctx, &q.mu, func() bool {
 		return q.ready.len > 0 || q.exhaustedLocked()
 	})
 	if err := ctx.Err(); err != nil {
 		if q.ready.len > 0 {
-			q.consumers.signal() // we may have consumed the signal for that key
+			q.getters.signal() // we may have consumed the signal for that key
 		}
 		return nil, false, err
 	}
@@ -178,12 +211,12 @@ func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K,
 
 	e = q.ready.front
 	q.ready.remove(e)
-	e.inFlight = e.takePending()
+	e.current = e.takePending()
 	e.state = stateProcessing
 	q.processing.pushBack(e)
 
 	if q.exhaustedLocked() {
-		q.consumers.broadcast()
+		q.getters.broadcast()
 	}
 	return e, q.initial.keys.Contains(e.key), nil
 }
@@ -202,14 +235,14 @@ func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, 
 	if !e.canceled {
 		delay = q.applyLocked(e, r, policy)
 	}
-	if initial && (e.canceled || r.outcome == outcomeSuccess || r.outcome == outcomeTerminal) {
+	if initial && (e.canceled || r.kind == resultSuccess || r.kind == resultTerminal) {
 		q.initial.done(e.key)
 	}
 
 	var zero P
 	q.stats.Completed++
 	q.processing.remove(e)
-	e.inFlight = zero
+	e.current = zero
 	e.canceled = false
 	e.superseded = false
 
@@ -235,7 +268,7 @@ func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy r
 
 	delay := r.retryAfter
 	switch d.action {
-	case actionFinish:
+	case actionSucceed:
 		q.stats.Succeeded++
 		forget(policy.limiter, e.key)
 	case actionDiscard:
@@ -256,11 +289,11 @@ func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy r
 func (q *objectQueue[K, P]) restorePayloadLocked(e *objectEntry[K, P], policy retryPolicy[K, P]) {
 	switch {
 	case !e.dirty:
-		e.pending = e.inFlight
+		e.pending = e.current
 	case policy.merge != nil && !e.superseded:
-		e.pending = policy.merge(e.inFlight, e.pending)
+		e.pending = policy.merge(e.current, e.pending)
 	}
-	q.markDirtyLocked(e.key)
+	q.addLocked(e.key)
 }
 
 func (q *objectQueue[K, P]) setHistoryLocked(e *objectEntry[K, P], h history) {
@@ -361,8 +394,8 @@ func (q *objectQueue[K, P]) Stats() Stats {
 	return s
 }
 
-// ShutDown makes the queue ignore further writes, each object of which counts
-// in Stats.Rejected. Pop still delivers everything that is pending, and then
+// ShutDown makes the queue ignore further writes. Each ignored object counts in
+// Stats.Rejected. Pop still delivers everything that is pending, and then
 // returns [ErrShutDown]. Unlike [Queue.ShutDown], that includes retries.
 // ShutDown does not block and may be called more than once.
 func (q *objectQueue[K, P]) ShutDown() {
@@ -370,7 +403,7 @@ func (q *objectQueue[K, P]) ShutDown() {
 	defer q.mu.Unlock()
 
 	q.shutDown = true
-	q.consumers.broadcast()
+	q.getters.broadcast()
 }
 
 // ShuttingDown reports whether ShutDown has been called.

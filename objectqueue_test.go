@@ -68,14 +68,6 @@ func checkPops[P any](t *testing.T, q popper[P], want ...P) {
 	checkEqual(t, "popped payloads", got, want)
 }
 
-// checkErrorIs reports an error unless errors.Is(got, want).
-func checkErrorIs(t testing.TB, what string, got, want error) {
-	t.Helper()
-	if !errors.Is(got, want) {
-		t.Errorf("%s = %v, want %v", what, got, want)
-	}
-}
-
 // popEndings lists the ways in which Pop's process function can end.
 var popEndings = []struct {
 	name     string

@@ -30,7 +30,7 @@ func (q *Queue[T]) addPrerequisite() (release func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.prerequisites++
-	q.idleWaiters.broadcast() // the queue may now be abandoned
+	q.idleWaiters.broadcast() // ShutDown may already have been called
 
 	return sync.OnceFunc(func() {
 		q.mu.Lock()
@@ -45,16 +45,4 @@ func (q *Queue[T]) hasPrerequisites() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.prerequisites > 0
-}
-
-// abandonedLocked reports whether ShutDown has been called on a queue that is
-// waiting for a prerequisite. ShutDownWithDrain does not count, because its
-// caller relies on the workers to stay.
-func (q *Queue[T]) abandonedLocked() bool {
-	return q.prerequisites > 0 && q.shutDownCalls > 0
-}
-
-// pausedLocked reports whether delivery is suspended, for either reason.
-func (q *Queue[T]) pausedLocked() bool {
-	return q.pauses > 0 || q.prerequisites > 0
 }

@@ -5,8 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 )
+
+// A run consists of a pool, which starts and stops everything, and its workers.
+// A worker takes each item through these steps. Those with an asterisk run
+// with the queue locked.
+//
+//	consumer.start*     dequeue the item                     consumer.go
+//	worker.process      call Process                         worker.go
+//	  classify          turn its error into a result         result.go
+//	consumer.complete*  end the attempt                      consumer.go
+//	  decide            choose an action, such as a retry    result.go
+//	  applyLocked       carry the action out                 attempt.go
+//	worker.report       log, and call OnDone and OnFailure   report.go
 
 var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
 
@@ -71,10 +84,10 @@ func (p *pool[T]) run() {
 	q := p.config.Queue
 
 	// Background tasks outlive runCtx, because calls in flight may need them.
-	ctx, stopBackground := context.WithCancel(context.WithoutCancel(p.runCtx))
-	release := p.startInformers(ctx)
+	backgroundCtx, stopBackground := context.WithCancel(context.WithoutCancel(p.runCtx))
+	release := p.startInformers(backgroundCtx)
 	defer release()
-	p.background.Go(func() { p.cancelCallsAfterGracePeriod(ctx) })
+	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	p.background.Go(func() {
 		p.endedIdle = q.stopWhenFinished(p.dequeueCtx, p.untilIdle, p.stopDequeuing)
 	})
@@ -90,9 +103,9 @@ func (p *pool[T]) run() {
 	stopBackground()
 	p.background.Wait()
 
-	// Run returns only the first reason to stop, which may be another one.
+	// Log abortErr, because Run does not return it if it was canceled first.
 	if p.abortErr != nil {
-		p.config.logger().ErrorContext(ctx, "typedqueue: run aborted", "err", p.abortErr)
+		p.config.logger().ErrorContext(backgroundCtx, "typedqueue: run aborted", "err", p.abortErr)
 	}
 }
 
@@ -116,7 +129,7 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
 	cause := classify(context.Cause(p.runCtx))
-	p.cancelCalls(cause.errWithoutMarkers())
+	p.cancelCalls(cause.errHidingMarkers())
 }
 
 // startInformers runs the informers until ctx is done. The queue delivers
@@ -185,7 +198,7 @@ func (p *pool[T]) goSupervised(task func() error) {
 
 // incompleteError returns the result of RunUntilIdle.
 func (p *pool[T]) incompleteError() error {
-	e := &IncompleteError[T]{Failed: p.discards.takeAll(), Cause: p.abortErr}
+	e := &IncompleteError[T]{Failed: p.discards.failures(), Cause: p.abortErr}
 
 	// Items that were added after the queue became idle belong to the next run.
 	if !p.endedIdle {
@@ -201,4 +214,38 @@ func (p *pool[T]) incompleteError() error {
 		return nil
 	}
 	return e
+}
+
+// A discardLog holds the items that were discarded and have not succeeded since.
+// The zero value is empty.
+type discardLog[T comparable] struct {
+	byItem  shrinkingMap[T, discard[T]]
+	lastSeq int
+}
+
+type discard[T comparable] struct {
+	failure Failure[T]
+	seq     int // order of completion
+}
+
+// update records a completed attempt.
+func (l *discardLog[T]) update(a *attempt[T]) {
+	switch a.decision.action {
+	case actionDiscard:
+		l.lastSeq++
+		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
+	case actionSucceed:
+		l.byItem.delete(a.item)
+	}
+}
+
+// failures returns the last failure of each item, oldest first.
+func (l *discardLog[T]) failures() []Failure[T] {
+	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
+
+	var failures []Failure[T]
+	for _, d := range slices.SortedFunc(l.byItem.values(), bySeq) {
+		failures = append(failures, d.failure)
+	}
+	return failures
 }

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// starvationInterval is how often a priorityQueue ignores priorities. It costs
-// urgent work about 6% of the throughput, and guarantees the rest that share.
+// starvationInterval is how often a priorityQueue ignores priorities. Giving
+// one pop in 16 to the oldest element keeps low priorities moving, and costs
+// urgent work only about 6% of the throughput.
 const starvationInterval = 16
 
 // A priorityQueue orders elements by priority, and first in, first out within a

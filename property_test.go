@@ -436,6 +436,35 @@ func queueMatchesTextbook(t *rapid.T) {
 	})
 }
 
+// A scheduled addition survives earlier deliveries of its item: unless it is
+// canceled, an attempt starts at or after the time it is due.
+func TestPropertyScheduleOutlastsDelivery(t *testing.T) {
+	rapid.Check(t, scheduleOutlastsDelivery)
+}
+
+func scheduleOutlastsDelivery(t *rapid.T) {
+	due := make(map[int]time.Duration)
+	for _, e := range simulate(t, drawSimConfig(t)).events {
+		switch e.op {
+		case opAddAfter:
+			earlier, scheduled := due[e.item]
+			if e.delay > 0 && (!scheduled || e.at+e.delay < earlier) {
+				due[e.item] = e.at + e.delay
+			}
+		case opGet:
+			if e.at >= due[e.item] {
+				delete(due, e.item)
+			}
+		case opCancel:
+			delete(due, e.item)
+		case opSettle:
+			if len(due) > 0 {
+				t.Fatalf("%v: scheduled additions were never delivered: %v", e, due)
+			}
+		}
+	}
+}
+
 // Each addition counts in exactly one of Adds, Deduplicated and Rejected.
 func TestPropertyEachAdditionIsCountedOnce(t *testing.T) {
 	rapid.Check(t, eachAdditionIsCountedOnce)
@@ -595,6 +624,7 @@ func FuzzQueue(f *testing.F) {
 		groupsKeepTheirLimit,
 		groupsTakeTurns,
 		queueMatchesTextbook,
+		scheduleOutlastsDelivery,
 		eachAdditionIsCountedOnce,
 		noItemStarves,
 		highestPriorityComesFirst,

@@ -32,7 +32,7 @@ type group[T comparable] struct {
 	inRotation bool
 }
 
-// push adds e.
+// push adds e behind the other entries of its group and priority.
 func (r *readyQueue[T]) push(e *entry[T]) {
 	r.len++
 	if !r.grouped {

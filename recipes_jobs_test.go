@@ -41,11 +41,16 @@ func TestProcessFilesPrioritizesRetriesAndReportsProgress(t *testing.T) {
 			}
 			checkEqual(t, "attempts on "+file, len(calls.get(file)), want)
 		}
+
+		// Eight workers need 14 rounds of 90ms for the urgent files and the few
+		// others that starvation protection admits.
 		for _, file := range urgent {
 			if got := calls.get(file)[0]; got > 1.4 {
 				t.Errorf("urgent %s started after %vs, want at most 1.4s", file, got)
 			}
 		}
+
+		// The first progress report, at 10s, follows 111 such rounds.
 		if want := "888 done, 0 failed, 1112 remaining"; !strings.Contains(logged.String(), want) {
 			t.Errorf("log = %q, want it to contain %q", logged.String(), want)
 		}
@@ -69,7 +74,9 @@ func TestProcessFilesFinishesCurrentFilesWhenInterrupted(t *testing.T) {
 		failed, remaining := incompleteItems(t, err)
 		checkEqual(t, "failed files", failed, nil)
 		checkEqual(t, "number of remaining files", len(remaining), 100-7*3)
-		checkEqual(t, "stuck file remains", slices.Contains(remaining, "file-0"), true)
+		if !slices.Contains(remaining, "file-0") {
+			t.Errorf("remaining = %q, want it to include the stuck file-0", remaining)
+		}
 		checkEqual(t, "seconds until return", elapsedSeconds(), 12.5)
 	})
 }

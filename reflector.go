@@ -10,54 +10,6 @@ import (
 	"time"
 )
 
-// A Source lists and watches objects for an [Informer]. It first calls
-// sink.Replace with all the objects that exist, and then reports each change
-// until it fails or ctx is done. A Source that cannot watch, such as a
-// [ListSource], returns nil after Replace and is polled at [Informer.Interval].
-//
-// An object that is missing from a list counts as deleted. If a list may be
-// incomplete, the Source must return an error instead of calling Replace.
-// Changes that precede the first Replace of an [Informer.Run] are ignored. Later
-// calls in the same run may skip Replace if they resume the watch without a gap.
-//
-// After an error or a panic, the Source is called again with a backoff that
-// grows from about a second to a minute. The backoff resets when the Source
-// returns nil or keeps watching for a minute after its list. [RetryAfter]
-// replaces the backoff, and [Terminal] stops the Informer.
-type Source[V any] func(ctx context.Context, sink Sink[V]) error
-
-// A Sink receives objects from a [Source]. [Store], [FIFO] and [DeltaFIFO]
-// implement it.
-type Sink[V any] interface {
-	// Add reports that obj has been created.
-	Add(obj V)
-
-	// Update reports a new version of obj.
-	Update(obj V)
-
-	// Delete reports that the object with obj's key has been deleted.
-	Delete(obj V)
-
-	// Replace reports that objs are all the objects that exist.
-	Replace(objs []V)
-}
-
-// ListSource returns a [Source] that polls list, which must return either all
-// the objects that exist or an error. It panics if list is nil.
-func ListSource[V any](list func(context.Context) ([]V, error)) Source[V] {
-	if list == nil {
-		panic("typedqueue: nil list function")
-	}
-	return func(ctx context.Context, sink Sink[V]) error {
-		objs, err := list(ctx)
-		if err != nil {
-			return err
-		}
-		sink.Replace(objs)
-		return nil
-	}
-}
-
 const (
 	defaultPollInterval = time.Second
 
@@ -88,9 +40,9 @@ type reflector[K comparable, V any] struct {
 	hasListed atomic.Bool // Replace has been called
 	failing   atomic.Bool // a failure has been logged, but no recovery yet
 
-	// mu guards listedAt, since a Source may write from any goroutine.
-	mu       sync.Mutex
-	listedAt instant // first write of the current call, or zero
+	// mu guards firstWriteAt, since a Source may write from any goroutine.
+	mu           sync.Mutex
+	firstWriteAt instant // first write of the current call, or zero
 }
 
 func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V]) *reflector[K, V] {
@@ -133,10 +85,10 @@ func (r *reflector[K, V]) run(ctx context.Context) error {
 				r.state.markListApplied()
 			}
 			r.state.waitNextList(ctx, r.interval)
-		case res.outcome == outcomeTerminal:
+		case res.kind == resultTerminal:
 			r.reportFailure(ctx, res, 0)
-			return res.errWithoutMarkers()
-		case res.outcome == outcomePostponed:
+			return res.errHidingMarkers()
+		case res.kind == resultPostponed:
 			r.reportFailure(ctx, res, res.retryAfter)
 			sleep(ctx, res.retryAfter)
 		default:
@@ -163,9 +115,9 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.listedAt != 0 {
-		watched = r.listedAt.until(now())
-		r.listedAt = 0
+	if r.firstWriteAt != 0 {
+		watched = r.firstWriteAt.until(now())
+		r.firstWriteAt = 0
 	}
 	if res.err == nil && !r.hasListed.Load() {
 		res = classify(errNoList)
@@ -211,9 +163,9 @@ func (r *reflector[K, V]) afterWrite() {
 	r.state.signalWork()
 
 	r.mu.Lock()
-	first := r.listedAt == 0
+	first := r.firstWriteAt == 0
 	if first {
-		r.listedAt = now()
+		r.firstWriteAt = now()
 	}
 	r.mu.Unlock()
 
@@ -227,7 +179,7 @@ func (r *reflector[K, V]) afterWrite() {
 func (r *reflector[K, V]) reportFailure(ctx context.Context, res result, retryIn time.Duration) {
 	r.failing.Store(true)
 	switch {
-	case res.outcome == outcomeTerminal:
+	case res.kind == resultTerminal:
 		r.logger.ErrorContext(ctx, "typedqueue: source failed permanently", "err", res.err)
 	case res.panicked:
 		r.logger.ErrorContext(ctx, "typedqueue: source panicked", "err", res.err, "retryIn", retryIn)
@@ -235,7 +187,7 @@ func (r *reflector[K, V]) reportFailure(ctx context.Context, res result, retryIn
 		r.logger.WarnContext(ctx, "typedqueue: source failed", "err", res.err, "retryIn", retryIn)
 	}
 	if r.onError != nil {
-		r.onError(res.errWithoutMarkers())
+		r.onError(res.errHidingMarkers())
 	}
 }
 

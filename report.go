@@ -11,14 +11,14 @@ import (
 const maxLoggedItems = 10
 
 // report logs the completed attempts and passes them to the callbacks.
-func (w *worker[T]) report() {
-	if len(w.consumer.toReport) == 0 {
+func (w *worker[T]) report(completed []attempt[T]) {
+	if len(completed) == 0 {
 		return
 	}
 	defer w.consumer.endReport()
 
-	w.logCompleted()
-	for _, a := range w.consumer.toReport {
+	w.logCompleted(completed)
+	for _, a := range completed {
 		if w.config.Queue.OnDone != nil {
 			w.config.Queue.OnDone(a.item, a.worked)
 		}
@@ -39,22 +39,22 @@ type logLine[T comparable] struct {
 
 // logCompleted logs the attempts that deserve it. An error that applies to
 // a whole batch is logged once, not once per item.
-func (w *worker[T]) logCompleted() {
+func (w *worker[T]) logCompleted(completed []attempt[T]) {
 	var batchLines []logLine[T] // at most one per message
-	for i := range w.consumer.toReport {
-		a := &w.consumer.toReport[i]
+	for i := range completed {
+		a := &completed[i]
 		level, msg, ok := a.logMessage()
 		if !ok || !w.config.logger().Enabled(w.pool.callCtx, level) {
 			continue
 		}
 
 		line := logLine[T]{level: level, msg: msg, first: a, items: []T{a.item}}
-		same := slices.IndexFunc(batchLines, func(l logLine[T]) bool { return l.msg == msg })
+		j := slices.IndexFunc(batchLines, func(l logLine[T]) bool { return l.msg == msg })
 		switch {
 		case !a.batchWide:
 			w.log(line)
-		case same >= 0:
-			batchLines[same].items = append(batchLines[same].items, a.item)
+		case j >= 0:
+			batchLines[j].items = append(batchLines[j].items, a.item)
 		default:
 			batchLines = append(batchLines, line)
 		}
@@ -76,7 +76,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case d.action == actionPostpone && isPowerOfTwo(d.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case d.action == actionRestore && a.result.err != nil:
+	case d.action == actionRestore && a.result.unexpected:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -109,13 +109,13 @@ func (w *worker[T]) log(line logLine[T]) {
 
 // logStrayErrors logs the errors for items that are not in the batch. They
 // suggest that the items they were meant for are being counted as successes.
-func (w *worker[T]) logStrayErrors(errs ItemErrors[T]) {
+func (w *worker[T]) logStrayErrors(batch []attempt[T], errs ItemErrors[T]) {
 	if len(errs) == 0 {
 		return
 	}
-	batch := SetOf(w.items()...)
+	items := SetOf(itemsOf(batch)...)
 	for item, err := range errs {
-		if err != nil && !batch.Contains(item) {
+		if err != nil && !items.Contains(item) {
 			w.config.logger().ErrorContext(w.pool.callCtx, "typedqueue: error for an item that is not in the batch",
 				"item", item, "err", err)
 		}

@@ -14,6 +14,9 @@ import (
 // those that fail. It requires Queue and either Process or ProcessBatch. Call
 // [Runner.Run] in a service, or [Runner.RunUntilIdle] for a finite job.
 //
+// A call is one invocation of Process or ProcessBatch. It makes one attempt on
+// each item that it is given.
+//
 // A Runner holds only configuration, so it can be run more than once.
 type Runner[T comparable] struct {
 	// Queue supplies the items.
@@ -131,6 +134,14 @@ type Failure[T comparable] struct {
 // Unfinished items stay in the queue, for [Queue.Drain] or, if the queue is
 // still open, for another run.
 //
+// Cancellation is the normal way for a service to end, so it typically calls:
+//
+//	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+//	defer stop()
+//	if err := r.Run(ctx); err != nil && ctx.Err() == nil {
+//		log.Fatal(err)
+//	}
+//
 // The context of each call has the values of ctx but not its deadline. Once ctx
 // is done, an ordinary error returns the item to the queue without counting as
 // a failure, unless the call exceeded its Timeout.
@@ -163,7 +174,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	p := newPool(ctx, r)
 	defer p.cancelRun(nil)
 
-	p.discards = newDiscardLog[T]()
+	p.discards = new(discardLog[T])
 	p.untilIdle = true
 	p.run()
 	return p.incompleteError()

@@ -112,13 +112,6 @@ func recordRunnerLog[T comparable](r *Runner[T]) *logRecorder {
 	return log
 }
 
-// stopAfter returns a context that is done after d, with the cause errStopped.
-func stopAfter(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeoutCause(t.Context(), d, errStopped)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // runAndStopAfter runs r and cancels it after d. It reports an error if the run
 // ends for another reason.
 func runAndStopAfter[T comparable](t *testing.T, r *Runner[T], d time.Duration) {

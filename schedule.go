@@ -13,7 +13,7 @@ type schedule[T comparable] struct {
 	groups shrinkingMap[T, string]
 }
 
-// A scheduledAdd is a pending call to AddWithPriority.
+// A scheduledAdd is a future call to AddWithPriority.
 type scheduledAdd struct {
 	due      instant
 	priority int

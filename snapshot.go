@@ -137,7 +137,7 @@ func (q *Queue[T]) itemDeadlinesLocked(t instant) []itemDeadline[T] {
 	for _, node := range slices.Concat(q.scheduled.heap.nodes, q.requeues.heap.nodes) {
 		w := WaitingItem[T]{Item: node.key, DueIn: t.until(node.value.due)}
 		if e := q.entries.get(node.key); e != nil {
-			readyAt := max(node.value.due, e.delays().afterAdd().notBefore())
+			readyAt := max(node.value.due, e.delays().withoutSoft().notBefore())
 			w = e.waitingItem(t.until(readyAt))
 		}
 		deadlines = append(deadlines, itemDeadline[T]{WaitingItem: w, seq: node.seq})

@@ -35,67 +35,70 @@ func newWorker[T comparable](p *pool[T]) *worker[T] {
 // run processes items until the run ends.
 func (w *worker[T]) run() {
 	defer w.watchdog.stop()
-	catchGoexit(w.loop, w.abandon)
-}
 
-func (w *worker[T]) loop() {
-	for w.start() {
-		w.process()
-		w.complete()
-		w.report()
-	}
-}
-
-// start blocks until the worker has attempts in flight. It reports false if the
-// worker should exit instead.
-func (w *worker[T]) start() bool {
-	switch {
-	case len(w.consumer.inFlight) > 0:
-		return true // complete has already started them
-	case w.config.RateLimit != nil:
-		return w.startWithToken()
-	default:
-		return w.consumer.start(w.pool.dequeueCtx)
-	}
-}
-
-// complete completes the attempts in flight. It may also start the next ones,
-// unless they need a token first.
-func (w *worker[T]) complete() {
+	loop := w.loop
 	if w.config.RateLimit != nil {
-		w.consumer.complete()
-	} else {
-		w.consumer.completeAndTryStart(w.pool.dequeueCtx)
+		loop = w.loopWithRateLimit
+	}
+	onGoexit(loop, w.handleGoexit)
+}
+
+// loop processes batches as fast as they become ready.
+func (w *worker[T]) loop() {
+	ctx := w.pool.dequeueCtx
+	batch := w.consumer.start(ctx)
+	for len(batch) > 0 {
+		w.process(batch)
+
+		// Starting the next batch while completing this one means that a busy
+		// worker locks the queue only once per call.
+		toReport, next := w.consumer.completeAndTryStart(ctx)
+		w.report(toReport)
+		if len(next) == 0 {
+			next = w.consumer.start(ctx)
+		}
+		batch = next
 	}
 }
 
-// abandon aborts the run after a callback has called runtime.Goexit, and
-// returns the worker's items to the queue.
-func (w *worker[T]) abandon() {
-	w.pool.abort(errGoexit)
-	w.interrupt()
-	w.consumer.complete()
-	w.report()
+// loopWithRateLimit is like loop but takes a token before each batch.
+func (w *worker[T]) loopWithRateLimit() {
+	for {
+		batch := w.startWithToken()
+		if len(batch) == 0 {
+			return
+		}
+		w.process(batch)
+		w.report(w.consumer.complete())
+	}
 }
 
-// startWithToken is like start but also waits for a token from RateLimit.
+// handleGoexit aborts the run after a callback has called runtime.Goexit, and
+// returns the worker's items to the queue.
+func (w *worker[T]) handleGoexit() {
+	w.pool.abort(errGoexit)
+	markInterrupted(w.consumer.batch)
+	w.report(w.consumer.complete())
+}
+
+// startWithToken is like consumer.start but also waits for a token.
 //
 // It takes the token only once an item is ready, and one worker at a time.
-// Otherwise idle workers would each hold a token and later spend them all at
+// Otherwise waiting workers would each hold a token and later spend them all at
 // once. It dequeues last, so that a waiting item can still be deduplicated,
 // canceled or overtaken.
-func (w *worker[T]) startWithToken() bool {
+func (w *worker[T]) startWithToken() []attempt[T] {
 	w.pool.tokenSem <- struct{}{}
 	defer func() { <-w.pool.tokenSem }()
 
 	ctx := w.pool.dequeueCtx
 	for w.consumer.waitReady(ctx) && w.waitToken() {
-		if w.consumer.tryStart(ctx) {
-			return true
+		if batch := w.consumer.tryStart(ctx); len(batch) > 0 {
+			return batch
 		}
 		// The item has gone. Forfeit the token rather than block holding it.
 	}
-	return false
+	return nil
 }
 
 // waitToken waits for a token and reports whether it got one. It does not use
@@ -115,15 +118,16 @@ func (w *worker[T]) waitToken() bool {
 	return true
 }
 
-// process makes one call and sets the result of each attempt.
-func (w *worker[T]) process() {
+// process makes one call for batch. If the call returns an error or panics,
+// process records that in the attempts, whose results are otherwise successes.
+func (w *worker[T]) process(batch []attempt[T]) {
 	if onGet := w.config.Queue.OnGet; onGet != nil {
-		for _, a := range w.consumer.inFlight {
+		for _, a := range batch {
 			onGet(a.item, a.waited)
 		}
 	}
 	if w.pool.runCtx.Err() != nil {
-		w.interrupt()
+		markInterrupted(batch)
 		return
 	}
 
@@ -135,62 +139,62 @@ func (w *worker[T]) process() {
 	}
 
 	// setResults runs inside catchPanic because the error's methods may panic.
-	w.watchdog.begin(w.consumer.inFlight[0].item)
+	w.watchdog.begin(batch[0].item)
 	panicErr := catchPanic(func() {
-		if err := w.call(ctx); err != nil {
-			w.setResults(ctx, err)
+		if err := w.call(ctx, batch); err != nil {
+			w.setResults(ctx, batch, err)
 		}
 	})
 	w.watchdog.end()
 	if panicErr != nil {
-		w.setResults(ctx, panicErr)
+		w.setResults(ctx, batch, panicErr)
 	}
 }
 
-func (w *worker[T]) call(ctx context.Context) error {
+func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) error {
 	if w.config.Process != nil {
-		return w.config.Process(ctx, w.consumer.inFlight[0].item)
+		return w.config.Process(ctx, batch[0].item)
 	}
-	return w.config.ProcessBatch(ctx, w.items())
+	return w.config.ProcessBatch(ctx, itemsOf(batch))
 }
 
-// items returns the items of the attempts in flight, in a new slice.
-func (w *worker[T]) items() []T {
-	items := make([]T, len(w.consumer.inFlight))
+// itemsOf returns the items of batch in a new slice.
+func itemsOf[T comparable](batch []attempt[T]) []T {
+	items := make([]T, len(batch))
 	for i := range items {
-		items[i] = w.consumer.inFlight[i].item
+		items[i] = batch[i].item
 	}
 	return items
 }
 
-// interrupt sets the results so that the items are retried without a failure.
-func (w *worker[T]) interrupt() {
-	for i := range w.consumer.inFlight {
-		w.consumer.inFlight[i].result = result{outcome: outcomeInterrupted}
+// markInterrupted makes the items of batch return to the queue without a failure.
+func markInterrupted[T comparable](batch []attempt[T]) {
+	for i := range batch {
+		batch[i].result = result{kind: resultInterrupted}
 	}
 }
 
 // setResults sets the results for a call with context ctx that returned err.
-func (w *worker[T]) setResults(ctx context.Context, err error) {
+func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err error) {
 	var itemErrs ItemErrors[T]
 	if w.config.ProcessBatch != nil {
 		itemErrs = make(ItemErrors[T])
 		_, err = extractItemErrors(itemErrs, err)
-		w.logStrayErrors(itemErrs)
+		w.logStrayErrors(batch, itemErrs)
 	}
 
 	endedAt := now()
 	stopping := w.pool.runCtx.Err() != nil
 	interrupted := stopping && context.Cause(ctx) != w.pool.errTimeout
-	batchResult := w.classify(err, interrupted)
+	batchResult := w.classifyCall(err, interrupted)
 	batchJitter := rand.Float64()
 
-	for i := range w.consumer.inFlight {
-		a := &w.consumer.inFlight[i]
+	for i := range batch {
+		a := &batch[i]
 		a.endedAt = endedAt
 		a.stopping = stopping
 		if itemErr := itemErrs[a.item]; itemErr != nil {
-			a.result = w.classify(joinErrors(itemErr, err), interrupted)
+			a.result = w.classifyCall(joinErrors(itemErr, err), interrupted)
 			a.jitter = rand.Float64()
 		} else {
 			a.result = batchResult
@@ -200,15 +204,13 @@ func (w *worker[T]) setResults(ctx context.Context, err error) {
 	}
 }
 
-// classify classifies err. An ordinary error does not count as a failure if the
-// call was interrupted, since the item may not be to blame.
-func (w *worker[T]) classify(err error, interrupted bool) result {
+// classifyCall classifies err. An ordinary error does not count as a failure if
+// the call was interrupted, since the item may not be to blame.
+func (w *worker[T]) classifyCall(err error, interrupted bool) result {
 	r := classify(err)
-	if interrupted && r.outcome == outcomeFailure && !r.panicked {
-		r.outcome = outcomeInterrupted
-		if w.causedByCancellation(err) {
-			r.err = nil // not worth logging
-		}
+	if interrupted && r.kind == resultFailure && !r.panicked {
+		r.kind = resultInterrupted
+		r.unexpected = !w.causedByCancellation(err)
 	}
 	return r
 }

@@ -12,16 +12,16 @@ import (
 // share two pure functions: classify turns the error into a result, and decide
 // combines that with the item's history to choose an action.
 
-// An outcome is the way an attempt ended. The constants are in order of
-// precedence: among joined errors, the greatest outcome wins.
-type outcome uint8
+// A resultKind is the way an attempt ended. The constants are in order of
+// precedence: among joined errors, the greatest kind wins.
+type resultKind uint8
 
 const (
-	outcomeSuccess     outcome = iota // nil or RequeueAfter
-	outcomePostponed                  // RetryAfter
-	outcomeInterrupted                // cut short because a Runner is stopping
-	outcomeFailure                    // an ordinary error or a panic
-	outcomeTerminal                   // Terminal
+	resultSuccess     resultKind = iota // nil or RequeueAfter
+	resultPostponed                     // RetryAfter
+	resultInterrupted                   // cut short because a Runner is stopping
+	resultFailure                       // an ordinary error or a panic
+	resultTerminal                      // Terminal
 )
 
 // defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
@@ -31,8 +31,9 @@ const defaultRetryAfter = time.Second
 // A result is a classified error. The zero value is a plain success.
 type result struct {
 	err          error
-	outcome      outcome
+	kind         resultKind
 	panicked     bool          // err contains a PanicError
+	unexpected   bool          // for resultInterrupted: err is more than a cancellation
 	perItem      bool          // err contains an ItemErrors
 	requeue      bool          // err contains a RequeueAfter
 	requeueAfter time.Duration // the shortest RequeueAfter, if requeue is set
@@ -45,31 +46,39 @@ type anyItemErrors interface {
 	numErrors() int
 }
 
+// A markerHider is an error that counts as an ordinary failure whatever it
+// wraps, because another queue has already obeyed the markers inside it.
+type markerHider interface {
+	hidesMarkers()
+}
+
 // classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
 // err. It walks the error tree itself, because errors.As would look beneath the
 // outermost marker and would depend on the order of a join. It may panic if err
 // is a nil pointer.
 func classify(err error) result {
-	r := result{outcome: outcomeFailure}
+	r := result{kind: resultFailure}
 	switch err := err.(type) {
 	case nil:
-		r.outcome = outcomeSuccess
+		r.kind = resultSuccess
 	case *TerminalError:
-		r.outcome = outcomeTerminal
+		r.kind = resultTerminal
 	case *RetryAfterError:
-		r = result{outcome: outcomePostponed, retryAfter: err.Delay}
+		r = result{kind: resultPostponed, retryAfter: err.Delay}
 		if err.Delay <= 0 {
 			r.retryAfter = defaultRetryAfter
 		}
 	case *RequeueAfterError:
-		r = result{outcome: outcomeSuccess, requeue: true, requeueAfter: err.Delay}
+		r = result{kind: resultSuccess, requeue: true, requeueAfter: err.Delay}
 	case *PanicError:
 		r.panicked = true
 	case anyItemErrors:
 		r.perItem = true
-		// A struct that embeds an empty ItemErrors is still an error.
+
+		// An empty ItemErrors is a success. A struct that embeds one matches
+		// this case too, but is an error in its own right.
 		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
-			r.outcome = outcomeSuccess
+			r.kind = resultSuccess
 		}
 	default:
 		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
@@ -88,7 +97,7 @@ func classify(err error) result {
 func unwrapPlain(err error) []error {
 	var wrapped []error
 	switch err := err.(type) {
-	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, interface{ hidesMarkers() }:
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerHider:
 		return nil
 	case interface{ Unwrap() error }:
 		wrapped = []error{err.Unwrap()}
@@ -130,7 +139,7 @@ func joinErrors(a, b error) error {
 
 // join combines two results that apply to the same attempt. It keeps r.err.
 func (r result) join(other result) result {
-	r.outcome = max(r.outcome, other.outcome)
+	r.kind = max(r.kind, other.kind)
 	r.panicked = r.panicked || other.panicked
 	r.perItem = r.perItem || other.perItem
 	r.retryAfter = max(r.retryAfter, other.retryAfter)
@@ -141,10 +150,10 @@ func (r result) join(other result) result {
 	return r
 }
 
-// errWithoutMarkers returns r.err in a form that another queue treats as an
+// errHidingMarkers returns r.err in a form that another queue treats as an
 // ordinary failure. An error that already is one is returned unchanged.
-func (r result) errWithoutMarkers() error {
-	if r.outcome == outcomeTerminal || r.retryAfter > 0 || r.requeue || r.perItem {
+func (r result) errHidingMarkers() error {
+	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.perItem {
 		return &handledError{r.err}
 	}
 	return r.err
@@ -173,7 +182,7 @@ type action uint8
 
 const (
 	actionIgnore   action = iota // nothing, because the attempt was canceled
-	actionFinish                 // count a success and forget the failures
+	actionSucceed                // count a success and forget the failures
 	actionPostpone               // try again after the requested delay
 	actionRestore                // try again as if the attempt had not started
 	actionRetry                  // count a failure and try again after a backoff
@@ -190,22 +199,22 @@ type decision struct {
 // decide returns the decision for an attempt with result r on an item with
 // history h. A maxAttempts of zero means no limit.
 func decide(r *result, h history, maxAttempts int) decision {
-	switch r.outcome {
-	case outcomeSuccess:
-		return decision{action: actionFinish}
-	case outcomeInterrupted:
+	switch r.kind {
+	case resultSuccess:
+		return decision{action: actionSucceed}
+	case resultInterrupted:
 		return decision{action: actionRestore, history: h}
-	case outcomePostponed:
+	case resultPostponed:
 		h.postponements++
-		h.err = r.errWithoutMarkers()
+		h.err = r.errHidingMarkers()
 		return decision{action: actionPostpone, streak: h.postponements, history: h}
 	}
 
 	failures := h.failures + 1
 	outOfAttempts := maxAttempts > 0 && failures >= maxAttempts
-	if r.outcome == outcomeTerminal || outOfAttempts {
+	if r.kind == resultTerminal || outOfAttempts {
 		return decision{action: actionDiscard, streak: failures}
 	}
-	h = history{failures: failures, err: r.errWithoutMarkers()}
+	h = history{failures: failures, err: r.errHidingMarkers()}
 	return decision{action: actionRetry, streak: failures, history: h}
 }

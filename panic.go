@@ -1,0 +1,38 @@
+package typedqueue
+
+import (
+	"errors"
+	"runtime/debug"
+)
+
+// catchPanic calls f. It returns a *PanicError if f panics, and nil otherwise.
+func catchPanic(f func()) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	f()
+	return nil
+}
+
+// errGoexit reports that a callback ended one of our goroutines, as t.Fatal
+// does in a test.
+var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
+
+// onGoexit calls f. If f calls runtime.Goexit, cleanup runs before the
+// goroutine exits. If f panics, the panic continues and cleanup does not run.
+func onGoexit(f, cleanup func()) {
+	returned := false
+	defer func() {
+		// Recovering is the only way to tell a panic from Goexit.
+		if v := recover(); v != nil {
+			panic(v)
+		}
+		if !returned {
+			cleanup()
+		}
+	}()
+	f()
+	returned = true
+}
