@@ -17,6 +17,13 @@ import (
 // It does not build on Queue, because it needs none of its priorities, groups
 // or schedules, and must update a payload atomically with its key.
 type objectQueue[K comparable, P any] struct {
+	// mergePayloads combines the payload of a failed attempt with a newer one.
+	mergePayloads func(older, newer P) P
+
+	// clonePayload, if non-nil, copies a payload for the consumer. A DeltaFIFO
+	// needs the original to stay intact, for tombstones and for a retry.
+	clonePayload func(P) P
+
 	mu         sync.Mutex // guards the fields below and every entry
 	entries    shrinkingMap[K, *objectEntry[K, P]]
 	ready      list[*objectEntry[K, P]]
@@ -58,12 +65,6 @@ func (e *objectEntry[K, P]) takePending() P {
 	e.pending = zero
 	e.dirty = false
 	return payload
-}
-
-// A retryPolicy says how an objectQueue requeues a failed attempt.
-type retryPolicy[K comparable, P any] struct {
-	limiter RateLimiter[K]         // nil means the default backoff
-	merge   func(older, newer P) P // nil means that the newer payload wins
 }
 
 func (q *objectQueue[K, P]) init() {
@@ -140,18 +141,24 @@ func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
 type popFunc[K comparable, P any] func(key K, payload P, initial bool) error
 
 // pop implements Pop.
-func (q *objectQueue[K, P]) pop(ctx context.Context, policy retryPolicy[K, P], process popFunc[K, P]) error {
+func (q *objectQueue[K, P]) pop(ctx context.Context, limiter RateLimiter[K], process popFunc[K, P]) error {
+	if process == nil {
+		panic("typedqueue: nil process function")
+	}
 	e, initial, err := q.startAttempt(ctx)
 	if err != nil {
 		return err
 	}
-	return q.runAttempt(e, initial, policy, process)
+	return q.runAttempt(e, initial, limiter, process)
 }
 
 // popLoop implements PopLoop.
 func (q *objectQueue[K, P]) popLoop(
-	ctx context.Context, policy retryPolicy[K, P], process popFunc[K, P], onError func(K, error),
+	ctx context.Context, limiter RateLimiter[K], process popFunc[K, P], onError func(K, error),
 ) error {
+	if process == nil {
+		panic("typedqueue: nil process function")
+	}
 	if onError == nil {
 		panic("typedqueue: nil error function")
 	}
@@ -165,19 +172,23 @@ func (q *objectQueue[K, P]) popLoop(
 		}
 
 		key := e.key // e may be recycled when the attempt ends
-		if err := q.runAttempt(e, initial, policy, process); err != nil {
+		if err := q.runAttempt(e, initial, limiter, process); err != nil {
 			onError(key, err)
 		}
 	}
 }
 
 // runAttempt calls process for e, completes the attempt and returns its error.
-func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, policy retryPolicy[K, P], process popFunc[K, P]) error {
+func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, limiter RateLimiter[K], process popFunc[K, P]) error {
 	r := result{kind: resultFailure} // in case process panics
-	defer func() { q.completeAttempt(e, initial, r, policy) }()
+	defer func() { q.completeAttempt(e, initial, r, limiter) }()
 
 	// Neither e.key nor e.current changes during the attempt.
-	r = classify(process(e.key, e.current, initial))
+	payload := e.current
+	if q.clonePayload != nil {
+		payload = q.clonePayload(payload)
+	}
+	r = classify(process(e.key, payload, initial))
 	if r.requeue {
 		// A success consumes the payload, so there would be nothing to requeue.
 		r.kind = max(r.kind, resultFailure)
@@ -227,13 +238,13 @@ func (q *objectQueue[K, P]) exhaustedLocked() bool {
 }
 
 // completeAttempt ends the attempt on e with result r.
-func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, r result, policy retryPolicy[K, P]) {
+func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, r result, limiter RateLimiter[K]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	var delay time.Duration
 	if !e.canceled {
-		delay = q.applyLocked(e, r, policy)
+		delay = q.applyLocked(e, r, limiter)
 	}
 	if initial && (e.canceled || r.kind == resultSuccess || r.kind == resultTerminal) {
 		q.initial.done(e.key)
@@ -261,7 +272,7 @@ func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, 
 
 // applyLocked acts on the result of the attempt on e, and returns the minimum
 // time until its next attempt.
-func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy retryPolicy[K, P]) time.Duration {
+func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, limiter RateLimiter[K]) time.Duration {
 	const noMaxAttempts = 0
 	d := decide(&r, e.history, noMaxAttempts)
 	q.setHistoryLocked(e, d.history)
@@ -270,28 +281,28 @@ func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, policy r
 	switch d.action {
 	case actionSucceed:
 		q.stats.Succeeded++
-		forget(policy.limiter, e.key)
+		forget(limiter, e.key)
 	case actionDiscard:
 		q.stats.Discarded++
-		forget(policy.limiter, e.key)
+		forget(limiter, e.key)
 	case actionPostpone:
 		q.stats.Postponed++
-		q.restorePayloadLocked(e, policy)
+		q.restorePayloadLocked(e)
 	case actionRetry:
 		q.stats.Retries++
-		q.restorePayloadLocked(e, policy)
-		delay = max(delay, backoff(policy.limiter, e.key, d.streak, rand.Float64()))
+		q.restorePayloadLocked(e)
+		delay = max(delay, backoff(limiter, e.key, d.streak, rand.Float64()))
 	}
 	return delay
 }
 
 // restorePayloadLocked makes the payload of the attempt on e pending again.
-func (q *objectQueue[K, P]) restorePayloadLocked(e *objectEntry[K, P], policy retryPolicy[K, P]) {
+func (q *objectQueue[K, P]) restorePayloadLocked(e *objectEntry[K, P]) {
 	switch {
 	case !e.dirty:
 		e.pending = e.current
-	case policy.merge != nil && !e.superseded:
-		e.pending = policy.merge(e.current, e.pending)
+	case !e.superseded:
+		e.pending = q.mergePayloads(e.current, e.pending)
 	}
 	q.addLocked(e.key)
 }

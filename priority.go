@@ -57,26 +57,35 @@ func (p *priorityQueue[E]) push(e E) {
 	r := e.ranking()
 	p.lastSeq++
 	r.seq = p.lastSeq
-	p.link(e, r.priority)
+
+	// Most queues use a single priority, so try the top level first.
+	i := len(p.levels) - 1
+	if i < 0 || p.levels[i].priority != r.priority {
+		i = p.ensureLevel(r.priority)
+	}
+	p.levels[i].elements.pushBack(e)
+	p.len++
 }
 
 // pop removes and returns the next element. The queue must not be empty.
 func (p *priorityQueue[E]) pop() E {
-	e := p.top().elements.front
 	p.pops++
 	if p.pops%starvationInterval == 0 {
-		e = p.oldest()
+		e := p.oldest()
+		p.remove(e)
+		return e
 	}
-	p.remove(e)
+
+	top := len(p.levels) - 1
+	e := p.levels[top].elements.front
+	p.removeFromLevel(top, e)
 	return e
 }
 
 // remove removes e, which must be in p.
 func (p *priorityQueue[E]) remove(e E) {
-	p.unlink(e, e.ranking().priority)
-	if p.moved != nil {
-		p.moved.Delete(e)
-	}
+	i, _ := p.search(e.ranking().priority)
+	p.removeFromLevel(i, e)
 }
 
 // setPriority moves e, which must be in p, behind the other elements of the
@@ -86,9 +95,11 @@ func (p *priorityQueue[E]) setPriority(e E, priority int) {
 	if r.priority == priority {
 		return
 	}
-	p.unlink(e, r.priority)
+	seq := r.seq
+	p.remove(e)
 	r.priority = priority
-	p.link(e, priority)
+	p.push(e)
+	r.seq = seq
 
 	if p.moved == nil {
 		p.moved = NewHeap[E](cmp.Compare[uint64])
@@ -117,37 +128,33 @@ func (p *priorityQueue[E]) oldest() E {
 	return oldest
 }
 
-// link appends e to the level for priority, creating the level if necessary.
-func (p *priorityQueue[E]) link(e E, priority int) {
+// ensureLevel returns the index of the level for priority, creating the level
+// if necessary.
+func (p *priorityQueue[E]) ensureLevel(priority int) int {
+	if p.len == 0 {
+		p.levels = p.levels[:0] // drop the empty level, if any
+	}
 	i, found := p.search(priority)
-	switch {
-	case found:
-		// Use the existing level.
-	case p.len == 0:
-		i = 0 // replace the empty level, if any
-		p.levels = append(p.levels[:0], level[E]{priority: priority})
-	default:
+	if !found {
 		p.levels = slices.Insert(p.levels, i, level[E]{priority: priority})
 	}
-	p.levels[i].elements.pushBack(e)
-	p.len++
+	return i
 }
 
-// unlink undoes link.
-func (p *priorityQueue[E]) unlink(e E, priority int) {
-	i, _ := p.search(priority)
+// removeFromLevel removes e, which must be in the level at index i.
+func (p *priorityQueue[E]) removeFromLevel(i int, e E) {
 	p.levels[i].elements.remove(e)
 	p.len--
 	if p.levels[i].elements.len == 0 && p.len > 0 {
 		p.levels = shrinkSlice(slices.Delete(p.levels, i, i+1))
 	}
+	if p.moved != nil {
+		p.moved.Delete(e)
+	}
 }
 
 // search returns the index at which the level for priority is or belongs.
 func (p *priorityQueue[E]) search(priority int) (i int, found bool) {
-	if len(p.levels) == 1 && p.levels[0].priority == priority {
-		return 0, true // fast path: most queues use one priority
-	}
 	return slices.BinarySearchFunc(p.levels, priority, func(l level[E], priority int) int {
 		return cmp.Compare(l.priority, priority)
 	})

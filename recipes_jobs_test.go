@@ -50,7 +50,7 @@ func TestProcessFilesPrioritizesRetriesAndReportsProgress(t *testing.T) {
 			}
 		}
 
-		// The first progress report, at 10s, follows 111 such rounds.
+		// The progress report at 10s follows 111 such rounds.
 		if want := "888 done, 0 failed, 1112 remaining"; !strings.Contains(logged.String(), want) {
 			t.Errorf("log = %q, want it to contain %q", logged.String(), want)
 		}
