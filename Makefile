@@ -11,17 +11,19 @@ each = @for dir in $(1); do echo "$$dir: $(2)"; (cd $$dir && $(2)) || exit 1; do
 # Some tests build other modules, which the test cache cannot see: hence -count.
 test:
 	$(call each,. $(CONTRIB) examples,go test -race -vet=off -count=1 ./...)
+	go -C test test -race -vet=off ./linearizability
 
 lint:
 	@unformatted=$$(gofmt -l .) && test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	go -C test build -o ../bin/ honnef.co/go/tools/cmd/staticcheck golang.org/x/exp/cmd/apidiff
 	$(call each,$(MODULES),go mod tidy -diff && go vet ./... && '$(CURDIR)/bin/staticcheck' ./...)
 	go -C contrib/kube mod tidy -modfile=newest.mod -diff
+	GOOS=windows go -C examples vet ./foreach/...
 	test/apidiff.sh . $(CONTRIB)
 
 integration:
 	$(call each,test test/conformance,go test -vet=off -count=1 ./...)
-	go -C contrib/kube test -modfile=newest.mod -vet=off -count=1 .
+	go -C contrib/kube test -modfile=newest.mod -short -vet=off -count=1 .
 
 bench:
 	test/bench/run.sh

@@ -19,7 +19,7 @@ type attempt[T comparable] struct {
 
 	// Set by the queue on completion.
 	decision decision
-	retryIn  time.Duration // zero if no attempt will follow
+	retryIn  time.Duration // for Failure.RetryIn
 	worked   time.Duration // for Queue.OnDone
 }
 
@@ -27,7 +27,7 @@ type attempt[T comparable] struct {
 func (a *attempt[T]) failure() Failure[T] {
 	return Failure[T]{
 		Item:      a.item,
-		Err:       a.result.errHidingMarkers(),
+		Err:       a.result.maskedErr(),
 		Attempt:   a.decision.streak,
 		RetryIn:   a.retryIn,
 		Discarded: a.decision.action == actionDiscard,
@@ -54,7 +54,7 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 	case actionRestore:
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
-		delay := q.backoffLocked(e.item, a.decision.streak, a.jitter)
+		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
 		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
 	case actionDiscard:
 		q.discardLocked(a)
@@ -82,7 +82,7 @@ func (q *RateLimitingQueue[T]) discardLocked(a *attempt[T]) {
 	// An Add during the attempt is new work, so it survives the discard, and
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
-		delay := q.backoffLocked(e.item, a.decision.streak, a.jitter)
+		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
 		e.extendHardBackoff(a.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {
@@ -103,7 +103,7 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(a *attempt[T]) {
 	}
 	if q.admitLocked(1) {
 		due := a.endedAt.add(a.result.requeueAfter)
-		q.requeues.insert(e.item, e.group(), scheduledAdd{due: due, priority: e.attemptPriority()})
+		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due, priority: e.attemptPriority()})
 		q.timer.fireBy(due)
 	}
 }

@@ -154,8 +154,8 @@ func (e *IncompleteError[T]) Unwrap() []error {
 	return errs
 }
 
-// hidesMarkers implements markerHider.
-func (*IncompleteError[T]) hidesMarkers() {}
+// masksMarkers implements markerMask.
+func (*IncompleteError[T]) masksMarkers() {}
 
 // summarize formats v as one short line.
 func summarize(v any) string {

@@ -428,3 +428,38 @@ func ExampleSet() {
 	// b is new: false
 	// [a b c]
 }
+
+func ExampleRetryAfter() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.Add("report")
+
+	busy := true
+	r := typedqueue.Runner[string]{
+		Queue:       &q,
+		MaxAttempts: 1, // RetryAfter does not use up an attempt
+		Process: func(ctx context.Context, name string) error {
+			if busy {
+				busy = false
+				return typedqueue.RetryAfter(10*time.Millisecond, errors.New("server is busy"))
+			}
+			fmt.Println("uploaded", name)
+			return nil
+		},
+	}
+	if err := r.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output: uploaded report
+}
+
+func ExampleDelayingQueue_Debounce() {
+	var q typedqueue.DelayingQueue[string]
+	for range 3 {
+		q.Debounce("config.yaml", 10*time.Millisecond, time.Second)
+	}
+
+	path, _ := q.Get() // 10ms after the last call
+	defer q.Done(path)
+	fmt.Println("reloading", path)
+	// Output: reloading config.yaml
+}

@@ -66,7 +66,7 @@ func FeedFunc[T, K comparable, V any](inf *Informer[K, V], q FeedTarget[T], item
 		pause:  func() func() { return pauseForSync(q) },
 	}
 	l.pauseQueue()
-	inf.state.addNewListener(l)
+	inf.syncState.addNewListener(l)
 }
 
 // A prerequisiteAdder is one of this package's work queues, or embeds one.

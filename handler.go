@@ -23,7 +23,7 @@ type Handler[K comparable, V any] struct {
 // been updated. A slow handler delays the others and may cause intermediate
 // versions to be skipped, so slow work belongs in a queue; see [Informer.Feed].
 func (inf *Informer[K, V]) AddHandler(h Handler[K, V]) {
-	inf.state.addNewListener(&listener[K, V]{handle: h.handle})
+	inf.syncState.addNewListener(&listener[K, V]{handle: h.handle})
 }
 
 func (h Handler[K, V]) handle(ev event[K, V]) {

@@ -1,15 +1,8 @@
 package typedqueue
 
-// This file defines the conditions that goroutines wait for. They depend on the
-// queue's phase:
-//
-//	          Get returns an item  Get reports shutdown  the queue is idle*
-//	          (canGetLocked)       (exhaustedLocked)     (idleLocked)
-//	open      if ready, unpaused   never                 if none dirty, unpaused
-//	shut down if ready, unpaused   if none is ready      if none is ready
-//	drained   never                always                always
-//
-// * provided that no attempt is in flight or still being reported.
+// This file defines the conditions that goroutines wait for. Get waits until it
+// can get an item or the queue is exhausted, which can only happen after a
+// shutdown. WaitIdle and the drains wait until the queue is idle.
 
 // A phase is a stage in the life of a Queue. It only ever increases.
 type phase uint8
@@ -24,9 +17,9 @@ const (
 type lifecycle struct {
 	phase phase
 
-	// shutDownCalls counts the calls to ShutDown itself, as opposed to the
-	// draining methods. Such a call ends the drains in progress, which watch
-	// for the count to change, and any wait for a prerequisite.
+	// shutDownCalls counts the calls to ShutDown itself, not those to Drain or
+	// ShutDownWithDrain. ShutDown interrupts only the drains that are already
+	// waiting, so each drain notes this count and stops when it changes.
 	shutDownCalls int
 
 	// Nothing is delivered while either of these is positive; see pause.go.
@@ -62,20 +55,25 @@ func (q *Queue[T]) idleLocked() bool {
 	return q.ready.len == 0 && q.numDelayed == 0 && !q.pausedLocked()
 }
 
+// runMayEndLocked reports whether a Runner that is waiting for the end of the
+// work should stop waiting.
+func (q *Queue[T]) runMayEndLocked() bool {
+	// After ShutDown, nobody wants to wait for a prerequisite that may never be
+	// met. The caller of ShutDownWithDrain does, and needs the workers to stay.
+	if q.prerequisites > 0 && q.shutDownCalls > 0 {
+		return true
+	}
+	return q.idleLocked() || q.phase == phaseDrained
+}
+
 // pausedLocked reports whether delivery is suspended, for either reason.
 func (q *Queue[T]) pausedLocked() bool {
 	return q.pauses > 0 || q.prerequisites > 0
 }
 
-// shutDownWhileBlockedLocked reports whether ShutDown has been called on a
-// queue that is waiting for a prerequisite. ShutDownWithDrain does not count,
-// because its caller relies on the workers to stay.
-func (q *Queue[T]) shutDownWhileBlockedLocked() bool {
-	return q.prerequisites > 0 && q.shutDownCalls > 0
-}
-
-// wakeIfFinishedLocked wakes the goroutines that have nothing left to wait for.
-func (q *Queue[T]) wakeIfFinishedLocked() {
+// wakeIfIdleOrExhaustedLocked wakes the goroutines that have nothing left to
+// wait for.
+func (q *Queue[T]) wakeIfIdleOrExhaustedLocked() {
 	if !q.idleWaiters.empty() && q.idleLocked() {
 		q.idleWaiters.broadcast()
 	}

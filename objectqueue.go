@@ -50,7 +50,7 @@ type objectEntry[K comparable, P any] struct {
 	pending P // payload of the next attempt, if dirty is set
 	current P // payload of the attempt in flight
 	history history
-	state   state
+	state   entryState
 	dirty   bool
 
 	// These describe the attempt in flight. Only FIFO sets them.
@@ -80,8 +80,8 @@ func (q *objectQueue[K, P]) checkInitialized() {
 	}
 }
 
-// admitLocked must precede every write. It reports whether the queue is open,
-// and otherwise counts n objects as rejected.
+// admitLocked reports whether the queue accepts a write of n objects, and
+// otherwise counts them as rejected.
 func (q *objectQueue[K, P]) admitLocked(n int) bool {
 	q.checkInitialized()
 	if q.shutDown {
@@ -100,14 +100,18 @@ func (q *objectQueue[K, P]) addLocked(key K) *objectEntry[K, P] {
 		q.entries.set(key, e)
 		q.enqueueLocked(e)
 	}
+	q.markDirtyLocked(e)
+	return e
+}
 
+// markDirtyLocked records that e needs an attempt.
+func (q *objectQueue[K, P]) markDirtyLocked(e *objectEntry[K, P]) {
 	if e.dirty {
 		q.stats.Deduplicated++
 	} else {
 		q.stats.Adds++
 	}
 	e.dirty = true
-	return e
 }
 
 func (q *objectQueue[K, P]) enqueueLocked(e *objectEntry[K, P]) {
@@ -196,7 +200,7 @@ func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, limit
 	if r.kind == resultSuccess {
 		return nil
 	}
-	return r.errHidingMarkers()
+	return r.maskedErr()
 }
 
 // startAttempt waits for a ready key and marks it as processing. It also
@@ -304,7 +308,7 @@ func (q *objectQueue[K, P]) restorePayloadLocked(e *objectEntry[K, P]) {
 	case !e.superseded:
 		e.pending = q.mergePayloads(e.current, e.pending)
 	}
-	q.addLocked(e.key)
+	q.markDirtyLocked(e)
 }
 
 func (q *objectQueue[K, P]) setHistoryLocked(e *objectEntry[K, P], h history) {

@@ -20,9 +20,10 @@ func catchPanic(f func()) (err error) {
 // does in a test.
 var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
 
-// onGoexit calls f. If f calls runtime.Goexit, cleanup runs before the
-// goroutine exits. If f panics, the panic continues and cleanup does not run.
-func onGoexit(f, cleanup func()) {
+// runWithGoexitCleanup calls f. If f calls runtime.Goexit, cleanup runs before
+// the goroutine exits. If f panics, the panic continues and cleanup does not
+// run.
+func runWithGoexitCleanup(f, cleanup func()) {
 	returned := false
 	defer func() {
 		// Recovering is the only way to tell a panic from Goexit.

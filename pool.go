@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 )
 
@@ -79,7 +78,17 @@ func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
 	return p
 }
 
-// run runs the informers and workers, and returns when all have stopped.
+// run runs the informers and workers, and returns when all have stopped. A run
+// ends in one of three ways:
+//
+//   - The work is over, because the queue is shut down and empty or, for
+//     RunUntilIdle, idle. awaitEndOfRun cancels dequeueCtx and the workers exit.
+//   - The caller cancels runCtx, and thereby dequeueCtx. Each worker exits when
+//     its call returns. callCtx is canceled after the grace period.
+//   - Something fails, such as an informer, and calls abort. That cancels runCtx
+//     with the same effect.
+//
+// In each case, the informers are stopped after the last worker has exited.
 func (p *pool[T]) run() {
 	q := p.config.Queue
 
@@ -89,7 +98,7 @@ func (p *pool[T]) run() {
 	defer release()
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	p.background.Go(func() {
-		p.endedIdle = q.stopWhenFinished(p.dequeueCtx, p.untilIdle, p.stopDequeuing)
+		p.endedIdle = q.awaitEndOfRun(p.dequeueCtx, p.untilIdle, p.stopDequeuing)
 	})
 
 	var workers sync.WaitGroup
@@ -129,7 +138,7 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
 	cause := classify(context.Cause(p.runCtx))
-	p.cancelCalls(cause.errHidingMarkers())
+	p.cancelCalls(cause.maskedErr())
 }
 
 // startInformers runs the informers until ctx is done. The queue delivers
@@ -214,38 +223,4 @@ func (p *pool[T]) incompleteError() error {
 		return nil
 	}
 	return e
-}
-
-// A discardLog holds the items that were discarded and have not succeeded since.
-// The zero value is empty.
-type discardLog[T comparable] struct {
-	byItem  shrinkingMap[T, discard[T]]
-	lastSeq int
-}
-
-type discard[T comparable] struct {
-	failure Failure[T]
-	seq     int // order of completion
-}
-
-// update records a completed attempt.
-func (l *discardLog[T]) update(a *attempt[T]) {
-	switch a.decision.action {
-	case actionDiscard:
-		l.lastSeq++
-		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
-	case actionSucceed:
-		l.byItem.delete(a.item)
-	}
-}
-
-// failures returns the last failure of each item, oldest first.
-func (l *discardLog[T]) failures() []Failure[T] {
-	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
-
-	var failures []Failure[T]
-	for _, d := range slices.SortedFunc(l.byItem.values(), bySeq) {
-		failures = append(failures, d.failure)
-	}
-	return failures
 }

@@ -447,8 +447,9 @@ func scheduleOutlastsDelivery(t *rapid.T) {
 	for _, e := range simulate(t, drawSimConfig(t)).events {
 		switch e.op {
 		case opAddAfter:
-			earlier, scheduled := due[e.item]
-			if e.delay > 0 && (!scheduled || e.at+e.delay < earlier) {
+			// Of two additions that are both still scheduled, the earlier wins.
+			scheduled := due[e.item] > e.at
+			if e.delay > 0 && (!scheduled || e.at+e.delay < due[e.item]) {
 				due[e.item] = e.at + e.delay
 			}
 		case opGet:

@@ -55,7 +55,7 @@ func (r *readyQueue[T]) canPop() bool {
 }
 
 // pop removes and returns the next entry, which counts toward its group's limit
-// until it is passed to release. The caller must have checked canPop.
+// until it is passed to releaseGroupSlot. The caller must have checked canPop.
 func (r *readyQueue[T]) pop() *entry[T] {
 	r.len--
 	if !r.grouped {
@@ -70,9 +70,9 @@ func (r *readyQueue[T]) pop() *entry[T] {
 	return e
 }
 
-// release records that e is no longer processing. It reports whether another
-// entry of its group can now be popped.
-func (r *readyQueue[T]) release(e *entry[T]) bool {
+// releaseGroupSlot records that e is no longer processing. It reports whether
+// another entry of its group can now be popped.
+func (r *readyQueue[T]) releaseGroupSlot(e *entry[T]) bool {
 	if !r.grouped {
 		return false
 	}

@@ -52,7 +52,7 @@ func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V
 		onError:  inf.OnError,
 		logger:   cmp.Or(inf.Logger, slog.Default()),
 		fifo:     fifo,
-		state:    &inf.state,
+		state:    &inf.syncState,
 	}
 	if r.interval <= 0 {
 		r.interval = defaultPollInterval
@@ -87,7 +87,7 @@ func (r *reflector[K, V]) run(ctx context.Context) error {
 			r.state.waitNextList(ctx, r.interval)
 		case res.kind == resultTerminal:
 			r.reportFailure(ctx, res, 0)
-			return res.errHidingMarkers()
+			return res.maskedErr()
 		case res.kind == resultPostponed:
 			r.reportFailure(ctx, res, res.retryAfter)
 			sleep(ctx, res.retryAfter)
@@ -148,8 +148,9 @@ func (r *reflector[K, V]) Replace(objs []V) {
 	r.afterWrite()
 }
 
-// record records a change unless it precedes the initial list. That list will
-// supersede it, and the DeltaFIFO would conclude that no list is coming.
+// record records a change unless it precedes the initial list. Recording such a
+// change would make HasSynced true too early, and the list will include it
+// anyway.
 func (r *reflector[K, V]) record(typ DeltaType, obj V) {
 	if r.hasListed.Load() {
 		r.fifo.record(typ, obj)
@@ -187,7 +188,7 @@ func (r *reflector[K, V]) reportFailure(ctx context.Context, res result, retryIn
 		r.logger.WarnContext(ctx, "typedqueue: source failed", "err", res.err, "retryIn", retryIn)
 	}
 	if r.onError != nil {
-		r.onError(res.errHidingMarkers())
+		r.onError(res.maskedErr())
 	}
 }
 

@@ -76,7 +76,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case d.action == actionPostpone && isPowerOfTwo(d.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case d.action == actionRestore && a.result.unexpected:
+	case d.action == actionRestore && a.result.failedWhileStopping:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false

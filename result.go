@@ -30,14 +30,14 @@ const defaultRetryAfter = time.Second
 
 // A result is a classified error. The zero value is a plain success.
 type result struct {
-	err          error
-	kind         resultKind
-	panicked     bool          // err contains a PanicError
-	unexpected   bool          // for resultInterrupted: err is more than a cancellation
-	perItem      bool          // err contains an ItemErrors
-	requeue      bool          // err contains a RequeueAfter
-	requeueAfter time.Duration // the shortest RequeueAfter, if requeue is set
-	retryAfter   time.Duration // the longest RetryAfter, or zero
+	err                 error
+	kind                resultKind
+	panicked            bool          // err contains a PanicError
+	failedWhileStopping bool          // for resultInterrupted: err is more than a cancellation
+	hasItemErrors       bool          // err contains an ItemErrors
+	requeue             bool          // err contains a RequeueAfter
+	requeueAfter        time.Duration // the shortest RequeueAfter, if requeue is set
+	retryAfter          time.Duration // the longest RetryAfter, or zero
 }
 
 // anyItemErrors matches every instantiation of ItemErrors.
@@ -46,10 +46,10 @@ type anyItemErrors interface {
 	numErrors() int
 }
 
-// A markerHider is an error that counts as an ordinary failure whatever it
+// A markerMask is an error that counts as an ordinary failure whatever it
 // wraps, because another queue has already obeyed the markers inside it.
-type markerHider interface {
-	hidesMarkers()
+type markerMask interface {
+	masksMarkers()
 }
 
 // classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
@@ -73,7 +73,7 @@ func classify(err error) result {
 	case *PanicError:
 		r.panicked = true
 	case anyItemErrors:
-		r.perItem = true
+		r.hasItemErrors = true
 
 		// An empty ItemErrors is a success. A struct that embeds one matches
 		// this case too, but is an error in its own right.
@@ -97,7 +97,7 @@ func classify(err error) result {
 func unwrapPlain(err error) []error {
 	var wrapped []error
 	switch err := err.(type) {
-	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerHider:
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
 		return nil
 	case interface{ Unwrap() error }:
 		wrapped = []error{err.Unwrap()}
@@ -141,7 +141,7 @@ func joinErrors(a, b error) error {
 func (r result) join(other result) result {
 	r.kind = max(r.kind, other.kind)
 	r.panicked = r.panicked || other.panicked
-	r.perItem = r.perItem || other.perItem
+	r.hasItemErrors = r.hasItemErrors || other.hasItemErrors
 	r.retryAfter = max(r.retryAfter, other.retryAfter)
 	if other.requeue && (!r.requeue || other.requeueAfter < r.requeueAfter) {
 		r.requeue = true
@@ -150,21 +150,21 @@ func (r result) join(other result) result {
 	return r
 }
 
-// errHidingMarkers returns r.err in a form that another queue treats as an
+// maskedErr returns r.err in a form that another queue treats as an
 // ordinary failure. An error that already is one is returned unchanged.
-func (r result) errHidingMarkers() error {
-	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.perItem {
-		return &handledError{r.err}
+func (r result) maskedErr() error {
+	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.hasItemErrors {
+		return &maskedError{r.err}
 	}
 	return r.err
 }
 
-// A handledError wraps an error whose markers a queue has already obeyed.
+// A maskedError wraps an error whose markers a queue has already obeyed.
 // errors.Is and errors.As see through it, but classify does not.
-type handledError struct{ error }
+type maskedError struct{ error }
 
-func (e *handledError) Unwrap() error { return e.error }
-func (e *handledError) hidesMarkers() {}
+func (e *maskedError) Unwrap() error { return e.error }
+func (e *maskedError) masksMarkers() {}
 
 // A history is what a queue remembers about an item's unsuccessful attempts.
 type history struct {
@@ -206,7 +206,7 @@ func decide(r *result, h history, maxAttempts int) decision {
 		return decision{action: actionRestore, history: h}
 	case resultPostponed:
 		h.postponements++
-		h.err = r.errHidingMarkers()
+		h.err = r.maskedErr()
 		return decision{action: actionPostpone, streak: h.postponements, history: h}
 	}
 
@@ -215,6 +215,6 @@ func decide(r *result, h history, maxAttempts int) decision {
 	if r.kind == resultTerminal || outOfAttempts {
 		return decision{action: actionDiscard, streak: failures}
 	}
-	h = history{failures: failures, err: r.errHidingMarkers()}
+	h = history{failures: failures, err: r.maskedErr()}
 	return decision{action: actionRetry, streak: failures, history: h}
 }

@@ -113,15 +113,17 @@ type Failure[T comparable] struct {
 	Item T
 
 	// Err is or wraps the error that the attempt returned, or is a
-	// [*PanicError]. If another Process returns it, it is an ordinary failure
-	// there, even if it was [Terminal] here.
+	// [*PanicError]. When Runners are nested, the outer one may be given this
+	// error. It then sees an ordinary failure, even if the original was
+	// [Terminal].
 	Err error
 
 	// Attempt is the number of consecutive failures, including this one.
 	Attempt int
 
 	// RetryIn is the time until the item is ready again, including any
-	// MinInterval. It is zero if no attempt will follow.
+	// MinInterval. It is zero both for an immediate retry and if no attempt
+	// will follow.
 	RetryIn time.Duration
 
 	// Discarded reports whether the Runner gave up, because Err is [Terminal]

@@ -133,8 +133,8 @@ type itemDeadline[T comparable] struct {
 
 // itemDeadlinesLocked returns all such reasons, relative to time t.
 func (q *Queue[T]) itemDeadlinesLocked(t instant) []itemDeadline[T] {
-	deadlines := make([]itemDeadline[T], 0, q.scheduled.len()+q.requeues.len()+q.numDelayed)
-	for _, node := range slices.Concat(q.scheduled.heap.nodes, q.requeues.heap.nodes) {
+	deadlines := make([]itemDeadline[T], 0, q.deadlines.scheduled.len()+q.deadlines.requeues.len()+q.numDelayed)
+	for _, node := range slices.Concat(q.deadlines.scheduled.heap.nodes, q.deadlines.requeues.heap.nodes) {
 		w := WaitingItem[T]{Item: node.key, DueIn: t.until(node.value.due)}
 		if e := q.entries.get(node.key); e != nil {
 			readyAt := max(node.value.due, e.delays().withoutSoft().notBefore())
@@ -142,7 +142,7 @@ func (q *Queue[T]) itemDeadlinesLocked(t instant) []itemDeadline[T] {
 		}
 		deadlines = append(deadlines, itemDeadline[T]{WaitingItem: w, seq: node.seq})
 	}
-	for _, node := range q.delayEnds.nodes {
+	for _, node := range q.deadlines.delayEnds.nodes {
 		if e := node.key; e.state == stateDelayed {
 			w := e.waitingItem(t.until(node.value))
 			deadlines = append(deadlines, itemDeadline[T]{WaitingItem: w, seq: node.seq})

@@ -25,6 +25,7 @@ func newWorker[T comparable](p *pool[T]) *worker[T] {
 			queue:       p.config.Queue,
 			batchSize:   p.config.BatchSize,
 			maxAttempts: p.config.MaxAttempts,
+			ctx:         p.dequeueCtx,
 			discards:    p.discards,
 		},
 	}
@@ -40,22 +41,21 @@ func (w *worker[T]) run() {
 	if w.config.RateLimit != nil {
 		loop = w.loopWithRateLimit
 	}
-	onGoexit(loop, w.handleGoexit)
+	runWithGoexitCleanup(loop, w.handleGoexit)
 }
 
 // loop processes batches as fast as they become ready.
 func (w *worker[T]) loop() {
-	ctx := w.pool.dequeueCtx
-	batch := w.consumer.start(ctx)
+	batch := w.consumer.start()
 	for len(batch) > 0 {
 		w.process(batch)
 
 		// Starting the next batch while completing this one means that a busy
 		// worker locks the queue only once per call.
-		toReport, next := w.consumer.completeAndTryStart(ctx)
+		toReport, next := w.consumer.completeAndTryStart()
 		w.report(toReport)
 		if len(next) == 0 {
-			next = w.consumer.start(ctx)
+			next = w.consumer.start()
 		}
 		batch = next
 	}
@@ -91,9 +91,8 @@ func (w *worker[T]) startWithToken() []attempt[T] {
 	w.pool.tokenSem <- struct{}{}
 	defer func() { <-w.pool.tokenSem }()
 
-	ctx := w.pool.dequeueCtx
-	for w.consumer.waitReady(ctx) && w.waitToken() {
-		if batch := w.consumer.tryStart(ctx); len(batch) > 0 {
+	for w.consumer.waitReady() && w.waitToken() {
+		if batch := w.consumer.tryStart(); len(batch) > 0 {
 			return batch
 		}
 		// The item has gone. Forfeit the token rather than block holding it.
@@ -176,17 +175,19 @@ func markInterrupted[T comparable](batch []attempt[T]) {
 
 // setResults sets the results for a call with context ctx that returned err.
 func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err error) {
+	batchErr := err // the part of err that applies to every item
 	var itemErrs ItemErrors[T]
 	if w.config.ProcessBatch != nil {
 		itemErrs = make(ItemErrors[T])
-		_, err = extractItemErrors(itemErrs, err)
+		_, batchErr = extractItemErrors(itemErrs, err)
 		w.logStrayErrors(batch, itemErrs)
 	}
 
 	endedAt := now()
 	stopping := w.pool.runCtx.Err() != nil
-	interrupted := stopping && context.Cause(ctx) != w.pool.errTimeout
-	batchResult := w.classifyCall(err, interrupted)
+	timedOut := context.Cause(ctx) == w.pool.errTimeout
+	interrupted := stopping && !timedOut
+	batchResult := w.classifyCall(batchErr, interrupted)
 	batchJitter := rand.Float64()
 
 	for i := range batch {
@@ -194,7 +195,7 @@ func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err erro
 		a.endedAt = endedAt
 		a.stopping = stopping
 		if itemErr := itemErrs[a.item]; itemErr != nil {
-			a.result = w.classifyCall(joinErrors(itemErr, err), interrupted)
+			a.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
 			a.jitter = rand.Float64()
 		} else {
 			a.result = batchResult
@@ -210,7 +211,7 @@ func (w *worker[T]) classifyCall(err error, interrupted bool) result {
 	r := classify(err)
 	if interrupted && r.kind == resultFailure && !r.panicked {
 		r.kind = resultInterrupted
-		r.unexpected = !w.causedByCancellation(err)
+		r.failedWhileStopping = !w.causedByCancellation(err)
 	}
 	return r
 }

@@ -15,6 +15,10 @@ trap 'rm -rf "$old"' EXIT
 git archive "$baseline" | tar -x -C "$old"
 
 for dir in "$@"; do
+	if [ ! -d "$old/$dir" ]; then
+		echo "$dir: new since $baseline"
+		continue
+	fi
 	(cd "$old/$dir" && "$apidiff" -w "$old/api" .)
 	changes=$(cd "$dir" && "$apidiff" -incompatible "$old/api" .)
 	if [ -n "$changes" ]; then
