@@ -9,6 +9,8 @@ import (
 
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
+
+	"example.com/typedqueue/contrib/kube"
 )
 
 var priorityQueues = pair[constructor[priorityQueue]]{
@@ -22,7 +24,7 @@ var priorityQueues = pair[constructor[priorityQueue]]{
 		return q
 	},
 	typedqueue: func(t *testing.T) priorityQueue {
-		q := newKubeQueue("test", newLimiter())
+		q := kube.NewPriorityQueue("test", newLimiter())
 		t.Cleanup(q.ShutDown)
 		return q
 	},

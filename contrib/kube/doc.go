@@ -9,5 +9,6 @@
 // [WaitForWrite] waits for it to observe a write.
 //
 // [ReportMetrics] sends a typedqueue queue's metrics to a client-go metrics
-// provider, and [StatsProvider] does the reverse.
+// provider. [StatsProvider] collects a client-go queue's metrics as
+// [typedqueue.Stats].
 package kube

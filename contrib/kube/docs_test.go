@@ -106,7 +106,7 @@ func TestBuilderAcceptsNewQueue(t *testing.T) {
 func newFairQueue(
 	name string, limiter workqueue.TypedRateLimiter[reconcile.Request],
 ) workqueue.TypedRateLimitingInterface[reconcile.Request] {
-	q := kube.NewQueue(name, limiter).(*kube.PriorityQueue[reconcile.Request])
+	q := kube.NewPriorityQueue(name, limiter)
 	q.MinInterval = time.Second
 	q.GroupBy = func(req reconcile.Request) string { return req.Namespace }
 	q.MaxPerGroup = 2

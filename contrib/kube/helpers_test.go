@@ -109,10 +109,6 @@ func newLimiter() rateLimiter {
 	return typedqueue.NewItemExponentialFailureRateLimiter[string](time.Second, time.Hour)
 }
 
-func newKubeQueue(name string, limiter rateLimiter) *kube.PriorityQueue[string] {
-	return kube.NewQueue(name, limiter).(*kube.PriorityQueue[string])
-}
-
 func newControllerRuntimeQueue(name string, limiter rateLimiter) priorityQueue {
 	return priorityqueue.New(name, func(opts *priorityqueue.Opts[string]) {
 		opts.RateLimiter = limiter

@@ -9,9 +9,11 @@ import (
 )
 
 // Manager wraps mgr so that every controller added through the result uses
-// [NewQueue], overriding the controller's own NewQueue option. A controller
-// keeps its queue if it was not created by controller-runtime, or if its request
-// type is not [reconcile.Request].
+// [NewQueue], overriding the controller's own NewQueue option.
+//
+// Controllers whose request type is not [reconcile.Request] keep their queues.
+// So do custom implementations of [controller.Controller], for which the
+// manager logs a message.
 //
 // Manager panics if mgr is nil.
 func Manager(mgr manager.Manager) manager.Manager {
@@ -27,22 +29,27 @@ type queueReplacingManager struct {
 
 func (m queueReplacingManager) Add(r manager.Runnable) error {
 	if c, ok := r.(controller.Controller); ok {
-		replaceQueue(c)
+		if replaced := replaceQueue(c); !replaced {
+			m.GetLogger().Info("typedqueue: cannot replace the controller's queue",
+				"type", reflect.TypeOf(c).String())
+		}
 	}
 	return m.Manager.Add(r)
 }
 
-// replaceQueue sets c's NewQueue field, if it has one. The field is exported
-// but belongs to an internal type, so only reflection can reach it.
-func replaceQueue(c controller.Controller) {
+// replaceQueue sets c's NewQueue field and reports whether it could. The field
+// is exported but belongs to an internal type, so only reflection can reach it.
+func replaceQueue(c controller.Controller) bool {
 	v := reflect.Indirect(reflect.ValueOf(c))
 	if v.Kind() != reflect.Struct {
-		return
+		return false
 	}
 
 	field := v.FieldByName("NewQueue")
 	newQueue := reflect.ValueOf(NewQueue[reconcile.Request])
-	if field.CanSet() && field.Type() == newQueue.Type() {
-		field.Set(newQueue)
+	if !field.CanSet() || field.Type() != newQueue.Type() {
+		return false
 	}
+	field.Set(newQueue)
+	return true
 }

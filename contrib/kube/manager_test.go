@@ -2,6 +2,7 @@ package kube_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"k8s.io/client-go/rest"
@@ -50,6 +51,28 @@ func TestManagerReplacesControllersQueue(t *testing.T) {
 	}
 	if err := c.Start(ctx); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// A customController hides the fields of controller-runtime's controller.
+type customController struct {
+	controller.Controller
+}
+
+func TestManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
+	c, err := controller.New("test", newManager(t), controller.Options{Reconciler: reconcile.Func(nil)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	controllerLog.take()
+
+	if err := kube.Manager(newManager(t)).Add(customController{Controller: c}); err != nil {
+		t.Fatal(err)
+	}
+
+	const want = "cannot replace the controller's queue"
+	if got := strings.Join(controllerLog.take(), "\n"); !strings.Contains(got, want) {
+		t.Errorf("logged %q, want it to contain %q", got, want)
 	}
 }
 

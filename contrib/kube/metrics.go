@@ -30,7 +30,7 @@ func ReportMetrics[T comparable](
 		panic("typedqueue: nil queue")
 	}
 
-	r := &reporter{
+	r := &statsReporter{
 		stats:      q.Stats,
 		depth:      provider.NewDepthMetric(name),
 		adds:       provider.NewAddsMetric(name),
@@ -38,28 +38,28 @@ func ReportMetrics[T comparable](
 		unfinished: provider.NewUnfinishedWorkSecondsMetric(name),
 		longest:    provider.NewLongestRunningProcessorSecondsMetric(name),
 	}
-	q.OnGet = instrumentHook(q.OnGet, provider.NewLatencyMetric(name), r)
-	q.OnDone = instrumentHook(q.OnDone, provider.NewWorkDurationMetric(name), r)
+	q.OnGet = instrumentHook(q.OnGet, provider.NewLatencyMetric(name), r.update)
+	q.OnDone = instrumentHook(q.OnDone, provider.NewWorkDurationMetric(name), r.update)
 	return r.update
 }
 
 // A hook is the type of Queue.OnGet and Queue.OnDone.
 type hook[T any] func(item T, d time.Duration)
 
-// instrumentHook returns a hook that records its duration in histogram, updates
-// r, and then calls next if it is non-nil.
-func instrumentHook[T any](next hook[T], histogram workqueue.HistogramMetric, r *reporter) hook[T] {
+// instrumentHook returns a hook that records its argument d in histogram, calls
+// update, and then calls next if it is non-nil.
+func instrumentHook[T any](next hook[T], histogram workqueue.HistogramMetric, update func()) hook[T] {
 	return func(item T, d time.Duration) {
 		histogram.Observe(d.Seconds())
-		r.update()
+		update()
 		if next != nil {
 			next(item, d)
 		}
 	}
 }
 
-// A reporter copies a queue's Stats to client-go metrics.
-type reporter struct {
+// A statsReporter copies a queue's Stats to client-go metrics.
+type statsReporter struct {
 	stats      func() typedqueue.Stats
 	depth      workqueue.GaugeMetric
 	adds       workqueue.CounterMetric
@@ -71,7 +71,7 @@ type reporter struct {
 	reported typedqueue.Stats // as of the last update
 }
 
-func (r *reporter) update() {
+func (r *statsReporter) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -126,22 +126,29 @@ func newPriorityGauge(provider workqueue.MetricsProvider, name string) (priority
 
 // A depthReporter copies a queue's depth by priority to a priorityGauge.
 type depthReporter struct {
-	gauge    priorityGauge
+	lenByPriority func() map[int]int
+	gauge         priorityGauge
+
+	mu       sync.Mutex  // serializes updates, so that none applies a stale depth
 	reported map[int]int // as of the last update
 }
 
-func (r *depthReporter) update(lenByPriority map[int]int) {
-	for priority, n := range lenByPriority {
+func (r *depthReporter) update() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	current := r.lenByPriority()
+	for priority, n := range current {
 		for range n - r.reported[priority] {
 			r.gauge.Inc(priority)
 		}
 	}
 	for priority, n := range r.reported {
-		for range n - lenByPriority[priority] {
+		for range n - current[priority] {
 			r.gauge.Dec(priority)
 		}
 	}
-	r.reported = lenByPriority
+	r.reported = current
 }
 
 // A providerWithoutDepth discards the plain depth metric, which would count the

@@ -35,41 +35,52 @@ const (
 // controller-runtime's [priorityqueue.PriorityQueue], so a controller reconciles
 // real changes ahead of the initial list and resyncs.
 //
-// Create one with [NewQueue]. Its fields, including promoted ones such as
-// MinInterval and GroupBy, may be set before first use.
+// Create one with [NewPriorityQueue]. Its fields, including promoted ones such
+// as MinInterval and GroupBy, may be set before first use. The exceptions are
+// Queue.OnGet and Queue.OnDone, which record the metrics: set the
+// PriorityQueue's own OnGet and OnDone instead.
 type PriorityQueue[T comparable] struct {
 	typedqueue.RateLimitingQueue[T]
 
 	// OnGet, if non-nil, is called as described for [typedqueue.Queue.OnGet].
-	// The embedded queue's own hook updates the metrics and then calls this one.
 	OnGet func(item T, waited time.Duration)
 
-	// OnDone is the equivalent for [typedqueue.Queue.OnDone].
+	// OnDone, if non-nil, is called as described for [typedqueue.Queue.OnDone].
 	OnDone func(item T, worked time.Duration)
 
 	retries workqueue.CounterMetric // nil if the queue has no metrics
+	depth   *depthReporter          // nil if the queue does not report its depth by priority
 }
 
-// NewQueue returns a [*PriorityQueue] that uses limiter and has RetryOnAdd set.
-// Its signature fits the options of a controller-runtime controller:
+// NewQueue is [NewPriorityQueue] with the signature that the options of a
+// controller-runtime controller require:
 //
 //	controller.Options{NewQueue: kube.NewQueue[reconcile.Request]}
-//
-// Like the queue it replaces, it reports controller-runtime's workqueue metrics
-// unless name is empty, and logs its contents every ten seconds at verbosity 5.
-// Both continue until it is shut down, which a controller does when it stops.
 func NewQueue[T comparable](
 	name string, limiter workqueue.TypedRateLimiter[T],
 ) workqueue.TypedRateLimitingInterface[T] {
+	return NewPriorityQueue(name, limiter)
+}
+
+// NewPriorityQueue returns an empty queue that uses limiter and has RetryOnAdd
+// set.
+//
+// Like controller-runtime's own queue, it reports the workqueue metrics unless
+// name is empty, and logs its contents every ten seconds at verbosity 5. The
+// timers for both run until the queue is shut down, which a controller does
+// when it stops.
+func NewPriorityQueue[T comparable](name string, limiter workqueue.TypedRateLimiter[T]) *PriorityQueue[T] {
 	q := new(PriorityQueue[T])
 	q.Limiter = limiter
 	q.RetryOnAdd = true
 	q.Queue.OnGet = func(item T, waited time.Duration) {
+		q.updateDepthIfShutDown()
 		if q.OnGet != nil {
 			q.OnGet(item, waited)
 		}
 	}
 	q.Queue.OnDone = func(item T, worked time.Duration) {
+		q.updateDepthIfShutDown()
 		if q.OnDone != nil {
 			q.OnDone(item, worked)
 		}
@@ -89,8 +100,10 @@ func (q *PriorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
 		if opts.RateLimited {
 			q.AddRateLimitedWithPriority(item, priority)
 		}
-		if opts.After > 0 || !opts.RateLimited {
+		if opts.After > 0 {
 			q.AddAfterWithPriority(item, opts.After, priority)
+		} else if !opts.RateLimited {
+			q.AddWithPriority(item, priority)
 		}
 	}
 }
@@ -104,7 +117,7 @@ func (q *PriorityQueue[T]) AddAfter(item T, delay time.Duration) {
 // controller-runtime, a positive delay counts as a retry in the metrics.
 func (q *PriorityQueue[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
 	q.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
-	if delay > 0 && q.retries != nil {
+	if delay > 0 && q.retries != nil && !q.ShuttingDown() {
 		q.retries.Inc()
 	}
 }
@@ -129,8 +142,8 @@ func (q *PriorityQueue[T]) startMetrics(name string) {
 	}
 
 	if gauge, ok := newPriorityGauge(provider, name); ok {
-		depth := &depthReporter{gauge: gauge}
-		q.repeatUntilShutDown(metricsInterval, func() { depth.update(q.LenByPriority()) })
+		q.depth = &depthReporter{lenByPriority: q.LenByPriority, gauge: gauge}
+		q.repeatUntilShutDown(metricsInterval, q.depth.update)
 		provider = providerWithoutDepth{MetricsProvider: provider}
 	}
 
@@ -139,21 +152,31 @@ func (q *PriorityQueue[T]) startMetrics(name string) {
 	q.repeatUntilShutDown(metricsInterval, update)
 }
 
+// updateDepthIfShutDown keeps the depth current while workers drain the queue.
+// Before the shutdown a timer does so, since LenByPriority visits every group
+// and is too slow to call on every attempt.
+func (q *PriorityQueue[T]) updateDepthIfShutDown() {
+	if q.depth != nil && q.ShuttingDown() {
+		q.depth.update()
+	}
+}
+
 func (q *PriorityQueue[T]) startLogging(name string) {
 	logger := log.Log.WithValues("controller", name).V(logVerbosity)
 	q.repeatUntilShutDown(logInterval, func() {
-		if logger.Enabled() {
+		if logger.Enabled() && !q.ShuttingDown() {
 			logger.Info("workqueue_items", "items", q.Snapshot())
 		}
 	})
 }
 
-// repeatUntilShutDown arranges for f to be called once per interval. The calls
-// do not overlap.
+// repeatUntilShutDown arranges for f to be called once per interval, ending
+// with one call after the shutdown. The calls do not overlap.
 func (q *PriorityQueue[T]) repeatUntilShutDown(interval time.Duration, f func()) {
 	time.AfterFunc(interval, func() {
-		if !q.ShuttingDown() {
-			f()
+		isLast := q.ShuttingDown()
+		f()
+		if !isLast {
 			q.repeatUntilShutDown(interval, f)
 		}
 	})

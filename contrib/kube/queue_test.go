@@ -96,7 +96,7 @@ func TestStoppedControllerStartsNoMoreAttempts(t *testing.T) {
 // The bubble also checks that the worker exits.
 func TestPriorityQueueShutDownReleasesWaitersWhilePaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newKubeQueue("", nil)
+		q := kube.NewPriorityQueue[string]("", nil)
 		q.Add("processing")
 		q.Get()
 		q.AddAll("processing", "ready")
@@ -213,7 +213,7 @@ func TestAddWithOptsMatchesControllerRuntime(t *testing.T) {
 			limiter := typedqueue.NewItemExponentialFailureRateLimiter[string](backoff, backoff)
 
 			want := replay(newControllerRuntimeQueue("test", limiter), inFlight, additions)
-			got := replay(newKubeQueue("test", limiter), inFlight, additions)
+			got := replay(kube.NewPriorityQueue("test", limiter), inFlight, additions)
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("deliveries mismatch (-controller-runtime +typedqueue):\n%s", diff)
 			}
@@ -280,7 +280,7 @@ func TestPriorityQueueMetricsMatchControllerRuntime(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		exercise(newControllerRuntimeQueue("original", newLimiter()))
-		exercise(newKubeQueue("replacement", newLimiter()))
+		exercise(kube.NewPriorityQueue("replacement", newLimiter()))
 
 		want := gatherMetrics(t, "original")
 		if len(want) < 7 {
@@ -290,10 +290,39 @@ func TestPriorityQueueMetricsMatchControllerRuntime(t *testing.T) {
 	})
 }
 
+func TestPriorityQueueDepthFollowsDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		depth := series{Metric: "workqueue_depth", Priority: "0"}
+		q := kube.NewPriorityQueue[string]("drained", nil)
+		q.Add("a")
+		advance(time.Second)
+
+		q.Add("b")
+		go q.ShutDownWithDrain()
+		advance(time.Minute)
+		checkEqual(t, "depth during the drain", gatherMetrics(t, "drained")[depth], 2)
+
+		processAll(q)
+		checkEqual(t, "depth after the drain", gatherMetrics(t, "drained")[depth], 0)
+	})
+}
+
+func TestPriorityQueueCountsNoRetryAfterShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := kube.NewPriorityQueue[string]("stopped", nil)
+		q.ShutDown()
+
+		q.AddAfter("a", time.Second)
+
+		retries := series{Metric: "workqueue_retries_total"}
+		checkEqual(t, "retries", gatherMetrics(t, "stopped")[retries], 0)
+	})
+}
+
 func TestPriorityQueueHooksDoNotDisplaceMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var waited, worked time.Duration
-		q := newKubeQueue("hooked", nil)
+		q := kube.NewPriorityQueue[string]("hooked", nil)
 		defer q.ShutDown()
 		q.OnGet = func(_ string, d time.Duration) { waited = d }
 		q.OnDone = func(_ string, d time.Duration) { worked = d }
@@ -320,7 +349,7 @@ func TestPriorityQueueHooksDoNotDisplaceMetrics(t *testing.T) {
 func TestPriorityQueueLogsContentsUntilShutDown(t *testing.T) {
 	controllerLog.take()
 	synctest.Test(t, func(t *testing.T) {
-		q := newKubeQueue("logged", nil)
+		q := kube.NewPriorityQueue[string]("logged", nil)
 		q.Add("an item")
 		time.Sleep(11 * time.Second)
 		q.ShutDown()

@@ -19,8 +19,8 @@ func Key[T metav1.Object](obj T) types.NamespacedName {
 	return types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}
 }
 
-// Source returns a source of the objects that lw lists and watches. It must not
-// be shared between Informers.
+// Source returns a source of the objects that lw lists and watches. Each
+// Informer needs a source of its own.
 //
 //	pods := typedqueue.NewInformer(kube.Key[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 //
@@ -60,16 +60,41 @@ type reflectorStore[T any] struct {
 	sink typedqueue.Sink[T]
 }
 
-func (s *reflectorStore[T]) Add(obj any) error    { return forward(obj, s.sink.Add) }
-func (s *reflectorStore[T]) Update(obj any) error { return forward(obj, s.sink.Update) }
-func (s *reflectorStore[T]) Delete(obj any) error { return forward(obj, s.sink.Delete) }
+func (s *reflectorStore[T]) Add(obj any) error {
+	typed, err := as[T](obj)
+	if err != nil {
+		return err
+	}
+	s.sink.Add(typed)
+	return nil
+}
+
+func (s *reflectorStore[T]) Update(obj any) error {
+	typed, err := as[T](obj)
+	if err != nil {
+		return err
+	}
+	s.sink.Update(typed)
+	return nil
+}
+
+func (s *reflectorStore[T]) Delete(obj any) error {
+	typed, err := as[T](obj)
+	if err != nil {
+		return err
+	}
+	s.sink.Delete(typed)
+	return nil
+}
 
 func (s *reflectorStore[T]) Replace(list []any, _ string) error {
 	objs := make([]T, len(list))
 	for i, obj := range list {
-		if err := forward(obj, func(typed T) { objs[i] = typed }); err != nil {
+		typed, err := as[T](obj)
+		if err != nil {
 			return err
 		}
+		objs[i] = typed
 	}
 	s.sink.Replace(objs)
 	return nil
@@ -78,12 +103,11 @@ func (s *reflectorStore[T]) Replace(list []any, _ string) error {
 // Resync does nothing, because the Informer schedules its own resyncs.
 func (s *reflectorStore[T]) Resync() error { return nil }
 
-// forward calls f with obj, or returns an error if obj is not a T.
-func forward[T any](obj any, f func(T)) error {
+// as returns obj as a T, or an error if it has another type.
+func as[T any](obj any) (T, error) {
 	typed, ok := obj.(T)
 	if !ok {
-		return fmt.Errorf("typedqueue: got a %T, want a %v", obj, reflect.TypeFor[T]())
+		return typed, fmt.Errorf("typedqueue: got a %T, want a %v", obj, reflect.TypeFor[T]())
 	}
-	f(typed)
-	return nil
+	return typed, nil
 }

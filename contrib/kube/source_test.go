@@ -148,8 +148,8 @@ func TestSourceReportsEveryChange(t *testing.T) {
 			wantErr: "no leader",
 		},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newFakeServer(t, newPod("a", "node1"), newPod("b", "node1"))
 				pods := newPodInformer(server)
@@ -157,15 +157,15 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				go pods.Run(t.Context())
 				recorder.take() // the initial list
 
-				test.change(server)
+				tt.change(server)
 
 				got, err := recorder.take()
-				checkEqual(t, "events", got, test.want)
-				if test.wantErr == "" && err != nil {
+				checkEqual(t, "events", got, tt.want)
+				if tt.wantErr == "" && err != nil {
 					t.Errorf("source error = %v, want nil", err)
 				}
-				if !strings.Contains(fmt.Sprint(err), test.wantErr) {
-					t.Errorf("source error = %v, want %q", err, test.wantErr)
+				if !strings.Contains(fmt.Sprint(err), tt.wantErr) {
+					t.Errorf("source error = %v, want %q", err, tt.wantErr)
 				}
 			})
 		})

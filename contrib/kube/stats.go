@@ -23,8 +23,9 @@ type StatsProvider struct {
 
 var _ workqueue.MetricsProvider = (*StatsProvider)(nil)
 
-// Queue returns the metrics of the named queue, which need not exist yet. Queues
-// with the same name are counted together.
+// Queue returns the metrics of the named queue, which need not exist yet. If
+// several queues share a name, their counts are summed, but UnfinishedWork and
+// LongestProcessing come from whichever queue reported last.
 func (p *StatsProvider) Queue(name string) *ReportedQueue {
 	q, _ := p.queues.LoadOrStore(name, new(ReportedQueue))
 	return q.(*ReportedQueue)

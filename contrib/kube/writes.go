@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -33,8 +34,10 @@ const recheckInterval = 10 * time.Second
 // Otherwise it logs a warning and keeps waiting.
 //
 // WaitForWrite returns ctx.Err() if ctx is done first. Avoid deadlines, including
-// [typedqueue.Runner.Timeout], since the retry would see the stale cache. It must
-// not be called from an Informer's handler, and panics if store or get is nil.
+// [typedqueue.Runner.Timeout], since the retry would see the stale cache.
+//
+// An Informer's handlers must not call WaitForWrite, because the store does not
+// change while they run. WaitForWrite panics if store or get is nil.
 //
 // To wait for a deletion, call [typedqueue.Store.WaitFor] until the object is
 // gone, has a DeletionTimestamp or has a different UID.
@@ -44,14 +47,21 @@ func WaitForWrite[T metav1.Object](
 	written T,
 	get func(ctx context.Context, name string, options metav1.GetOptions) (T, error),
 ) error {
-	if store == nil || get == nil {
-		panic("typedqueue: WaitForWrite needs a store and a function")
+	if store == nil {
+		panic("typedqueue: nil store")
+	}
+	if get == nil {
+		panic("typedqueue: nil get function")
 	}
 
+	// The store has caught up once it reaches any version that is known to
+	// include the write.
 	key := Key(written)
-	version := written.GetResourceVersion()
+	targets := []string{written.GetResourceVersion()}
 	caughtUp := func(obj T, exists bool) bool {
-		return exists && versionAtLeast(obj.GetResourceVersion(), version)
+		return exists && slices.ContainsFunc(targets, func(target string) bool {
+			return versionAtLeast(obj.GetResourceVersion(), target)
+		})
 	}
 
 	for {
@@ -72,9 +82,9 @@ func WaitForWrite[T metav1.Object](
 			return err
 		}
 		if err == nil {
-			// If versions are opaque, the store may have moved past ours without
-			// our being able to tell. It will match the latest one.
-			version = latest.GetResourceVersion()
+			// Opaque versions must match exactly, and the store may already have
+			// moved past the written one.
+			targets = append(targets, latest.GetResourceVersion())
 		}
 		slog.WarnContext(ctx,
 			"typedqueue: informer has not observed a write; check that it is running and selects the object",

@@ -108,19 +108,19 @@ func TestWaitForWritePreventsDuplicates(t *testing.T) {
 		{name: "slow watch", lag: 10 * time.Minute, wantCreated: 1},
 		{name: "pod deleted unseen", loseFirst: true, wantCreated: 2},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				server := newFakeServer(t)
-				client := &fakePodClient{server: server, loseFirst: test.loseFirst}
+				client := &fakePodClient{server: server, loseFirst: tt.loseFirst}
 
-				if err := keepOnePod(ctx, server, client, test.lag); err != nil {
+				if err := keepOnePod(ctx, server, client, tt.lag); err != nil {
 					t.Fatal(err)
 				}
 
-				checkEqual(t, "pods created", client.created, test.wantCreated)
+				checkEqual(t, "pods created", client.created, tt.wantCreated)
 				checkEqual(t, "pods on the server", len(server.Items), 1)
 			})
 		})
@@ -163,17 +163,19 @@ func TestWaitForWriteWithAPIServer(t *testing.T) {
 	checkEqual(t, "pods on the server", len(list.Items), 1)
 }
 
+// podAt returns a pod with the given resource version.
+func podAt(version string) *corev1.Pod {
+	pod := newPod("a", "")
+	pod.ResourceVersion = version
+	return pod
+}
+
 func TestWaitForWriteComparesResourceVersions(t *testing.T) {
 	const (
 		storeLag = time.Second
 		recheck  = 10 * time.Second
 		timeout  = time.Minute
 	)
-	podAt := func(version string) *corev1.Pod {
-		pod := newPod("a", "")
-		pod.ResourceVersion = version
-		return pod
-	}
 
 	tests := []struct {
 		name                    string
@@ -202,34 +204,73 @@ func TestWaitForWriteComparesResourceVersions(t *testing.T) {
 			wantWait: timeout, wantErr: context.DeadlineExceeded,
 		},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				store := typedqueue.NewStore(kube.Key[*corev1.Pod])
-				time.AfterFunc(storeLag, func() { store.Add(podAt(test.stored)) })
+				time.AfterFunc(storeLag, func() { store.Add(podAt(tt.stored)) })
 				get := func(context.Context, string, metav1.GetOptions) (*corev1.Pod, error) {
-					return podAt(test.latest), test.getErr
+					return podAt(tt.latest), tt.getErr
 				}
 
 				start := time.Now()
-				err := kube.WaitForWrite(ctx, store, podAt(test.written), get)
+				err := kube.WaitForWrite(ctx, store, podAt(tt.written), get)
 
-				if !errors.Is(err, test.wantErr) {
-					t.Errorf("WaitForWrite() = %v, want %v", err, test.wantErr)
+				if !errors.Is(err, tt.wantErr) {
+					t.Errorf("WaitForWrite() = %v, want %v", err, tt.wantErr)
 				}
-				checkEqual(t, "wait", time.Since(start), test.wantWait)
+				checkEqual(t, "wait", time.Since(start), tt.wantWait)
+			})
+		})
+	}
+}
+
+func TestWaitForWriteReturnsWhileObjectKeepsChanging(t *testing.T) {
+	const storeLag = 35 * time.Second // three rechecks, which see versions 2, 3 and 4
+	tests := []struct {
+		name   string
+		prefix string // of every resource version
+		stored string
+	}{
+		{name: "written version", stored: "1"},
+		{name: "opaque written version", prefix: "v", stored: "v1"},
+		{name: "opaque version of an earlier recheck", prefix: "v", stored: "v2"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+				time.AfterFunc(storeLag, func() { store.Add(podAt(tt.stored)) })
+
+				version := 1
+				written := podAt(fmt.Sprint(tt.prefix, version))
+				get := func(context.Context, string, metav1.GetOptions) (*corev1.Pod, error) {
+					version++
+					return podAt(fmt.Sprint(tt.prefix, version)), nil
+				}
+
+				start := time.Now()
+				if err := kube.WaitForWrite(ctx, store, written, get); err != nil {
+					t.Fatalf("WaitForWrite() = %v, want nil", err)
+				}
+				checkEqual(t, "wait", time.Since(start), storeLag)
 			})
 		})
 	}
 }
 
 func TestWaitForWritePanicsOnNil(t *testing.T) {
-	const want = "typedqueue: WaitForWrite needs a store and a function"
 	store := typedqueue.NewStore(kube.Key[*corev1.Pod])
 	pod := newPod("a", "")
 
-	checkPanic(t, want, func() { kube.WaitForWrite(t.Context(), store, pod, nil) })
-	checkPanic(t, want, func() { kube.WaitForWrite(t.Context(), nil, pod, new(fakePodClient).Get) })
+	checkPanic(t, "typedqueue: nil store", func() {
+		kube.WaitForWrite(t.Context(), nil, pod, new(fakePodClient).Get)
+	})
+	checkPanic(t, "typedqueue: nil get function", func() {
+		kube.WaitForWrite(t.Context(), store, pod, nil)
+	})
 }

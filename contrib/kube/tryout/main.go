@@ -68,6 +68,18 @@ type options struct {
 	goArgs        []string
 }
 
+// validate returns an error if opts combines flags that exclude each other.
+func (opts options) validate() error {
+	switch {
+	case opts.build && opts.reportFile != "":
+		return errors.New("-report cannot be used with -build")
+	case opts.build && opts.informers:
+		return errors.New("-informers cannot be used with -build; " +
+			"set TYPEDQUEUE_INFORMERS=1 when running the program instead")
+	}
+	return nil
+}
+
 // parseArgs parses tryout's own flags. The first argument that is not one of
 // them starts the arguments for the go command.
 func parseArgs(args []string) options {
@@ -76,7 +88,7 @@ func parseArgs(args []string) options {
 	flags.StringVar(&opts.typedqueueDir, "typedqueue", sourceRoot(),
 		"use the clone of typedqueue in `dir`")
 	flags.StringVar(&opts.reportFile, "report", "",
-		"also write the queue counts to `file`, as JSON")
+		"also write the queue counts to `file`, as JSON (not with -build)")
 	flags.BoolVar(&opts.informers, "informers", false,
 		"also use typedqueue's DeltaFIFO in informers\n"+
 			"(with -build, set TYPEDQUEUE_INFORMERS=1 when running the program instead)")
@@ -122,6 +134,9 @@ func resolveClone(dir string) (string, error) {
 }
 
 func run(ctx context.Context, opts options) error {
+	if err := opts.validate(); err != nil {
+		return err
+	}
 	typedqueueDir, err := resolveClone(opts.typedqueueDir)
 	if err != nil {
 		return err

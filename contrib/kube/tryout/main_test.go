@@ -36,8 +36,8 @@ func newModule(t *testing.T, fixture string) string {
 	dir := filepath.Join(t.TempDir(), fixture)
 	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", fixture))))
 	must(t, os.Mkdir(filepath.Join(dir, "vendor"), 0o777))
-	must(t, concatFiles(filepath.Join(dir, "go.mod"), "../newest.mod"))
-	must(t, concatFiles(filepath.Join(dir, "go.sum"), "../newest.sum"))
+	must(t, copyFile(filepath.Join(dir, "go.mod"), "../newest.mod"))
+	must(t, copyFile(filepath.Join(dir, "go.sum"), "../newest.sum"))
 
 	cmd := exec.Command("go", "mod", "edit",
 		"-module=example.com/"+fixture,
@@ -184,6 +184,12 @@ func TestHelpPrintsUsage(t *testing.T) {
 	checkRun(t, tryoutCommand(t, t.TempDir(), "-help"), 0, "usage: tryout", "-informers")
 }
 
+func TestBuildRejectsFlagsThatApplyOnlyToTests(t *testing.T) {
+	dir := t.TempDir()
+	checkRun(t, tryoutCommand(t, dir, "-build", "-report=out"), 1, "-report cannot be used with -build")
+	checkRun(t, tryoutCommand(t, dir, "-build", "-informers"), 1, "-informers cannot be used with -build")
+}
+
 func TestMissingCloneIsRejected(t *testing.T) {
 	checkRun(t, tryoutCommand(t, t.TempDir(), "-typedqueue", "."), 1, "is not a clone of typedqueue")
 }
@@ -215,13 +221,13 @@ func TestUnsupportedProjectsAreRejected(t *testing.T) {
 			want:  "workspaces are not supported",
 		},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
-			for name, content := range test.files {
+			for name, content := range tt.files {
 				must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o666))
 			}
-			checkRun(t, tryoutCommand(t, dir), 1, "tryout: "+test.want)
+			checkRun(t, tryoutCommand(t, dir), 1, "tryout: "+tt.want)
 		})
 	}
 }

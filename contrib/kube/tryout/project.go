@@ -119,7 +119,7 @@ func (m module) checkSupported() error {
 // typedqueue and the patched dependencies, and returns the new go.mod's path.
 func (p *project) writeModfile(ctx context.Context, dir, typedqueueDir string) (string, error) {
 	modfile := filepath.Join(dir, "go.mod")
-	if err := concatFiles(modfile, filepath.Join(p.dir, "go.mod")); err != nil {
+	if err := copyFile(modfile, filepath.Join(p.dir, "go.mod")); err != nil {
 		return "", err
 	}
 	sums := []string{filepath.Join(p.dir, "go.sum"), filepath.Join(typedqueueDir, "go.sum")}
@@ -141,6 +141,11 @@ func (p *project) writeModfile(ctx context.Context, dir, typedqueueDir string) (
 	}
 	args = append(args, modfile)
 	return modfile, goCommand(ctx, "mod", args...).Run()
+}
+
+// copyFile copies the contents of the file src to dst.
+func copyFile(dst, src string) error {
+	return concatFiles(dst, src)
 }
 
 // concatFiles writes the concatenation of the files srcs to dst.

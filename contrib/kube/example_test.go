@@ -1,0 +1,52 @@
+package kube_test
+
+import (
+	"fmt"
+
+	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/ptr"
+	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+
+	"example.com/typedqueue/contrib/kube"
+)
+
+// Controller-runtime adds the initial list with a low priority, so an object
+// that changes overtakes the others.
+func ExampleNewPriorityQueue() {
+	q := kube.NewPriorityQueue("pods", workqueue.DefaultTypedControllerRateLimiter[string]())
+	defer q.ShutDown()
+
+	initialList := priorityqueue.AddOpts{Priority: ptr.To(handler.LowPriority)}
+	q.AddWithOpts(initialList, "api", "db", "web")
+	q.Add("web")
+
+	for q.Len() > 0 {
+		name, priority, _ := q.GetWithPriority()
+		fmt.Println(name, priority)
+		q.Done(name)
+	}
+	// Output:
+	// web 0
+	// api -100
+	// db -100
+}
+
+func ExampleStatsProvider() {
+	var provider kube.StatsProvider
+	q := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{
+		Name:            "pods",
+		MetricsProvider: &provider,
+	})
+	defer q.ShutDown()
+
+	q.Add("api")
+	q.Add("db")
+	q.Add("web")
+	name, _ := q.Get()
+	defer q.Done(name)
+
+	stats := provider.Queue("pods").Stats()
+	fmt.Printf("%d ready, %d processing\n", stats.Ready, stats.Processing)
+	// Output: 2 ready, 1 processing
+}
