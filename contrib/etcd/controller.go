@@ -11,8 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/typedqueue"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/typedqueue"
 )
 
 const (
@@ -36,7 +37,7 @@ type Prefixes struct {
 	// Effects holds the result for each object, under the same key.
 	Effects string
 
-	// Members holds one key per replica. Only the Controller may write to it.
+	// Members holds one record per replica. Only the Controller may write to it.
 	Members string
 }
 
@@ -81,7 +82,11 @@ type Controller[V any] struct {
 
 	// Runner configures the workers, with fields such as Workers, MaxAttempts
 	// and GracePeriod. Its Logger also receives changes of membership and errors
-	// from etcd. Leave Queue, Process and ProcessBatch nil.
+	// from etcd. Its Informers run alongside the Controller's own, and the
+	// replica joins the group only after all of them have synced.
+	//
+	// Run supplies the queue and the function to call, and panics if Queue,
+	// Process or ProcessBatch is set.
 	Runner typedqueue.Runner[string]
 
 	// Queue holds the keys that await reconciliation. It is paused whenever the
@@ -139,8 +144,10 @@ var errAlreadyRunning = errors.New("typedqueue: controller is already running")
 // the replica loses its membership, Run keeps trying to rejoin.
 //
 // Run stops and returns as [typedqueue.Runner.Run] does, and leaves the group
-// after the last task has ended. It may then be called again. To stop during an
-// outage, cancel ctx: after Queue.ShutDown, Run waits to finish the ready keys.
+// after the last task has ended. It may then be called again.
+//
+// Queue.ShutDown alone may not stop Run during an outage: if any keys are ready,
+// Run blocks until etcd is back and they have been processed. Cancel ctx instead.
 //
 // Run returns an error if the Controller is already running. It panics if
 // reconcile is nil, TTL is negative or Runner is invalid.
@@ -193,6 +200,7 @@ func (c *Controller[V]) process(ctx context.Context, key string, reconcile Recon
 	}
 	defer c.replica.release(key)
 
+	// Commit relies on the task ending before the key is released.
 	task := c.newTask(key, m, epoch)
 	defer task.ended.Store(true)
 	if err := task.Object.Err; err != nil {
@@ -219,15 +227,15 @@ func (c *Controller[V]) newTask(key string, m *membership, epoch int64) *Task[V]
 	object, _ := c.Objects.Store().Get(key)
 	effect, _ := c.effects.Store().Get(key)
 	return &Task[V]{
-		Key:      key,
-		Object:   object,
-		Effect:   effect,
-		Member:   m.name,
-		Lease:    m.lease,
-		Epoch:    epoch,
-		client:   c.client,
-		prefixes: c.prefixes,
-		joinedAt: m.joinedAt,
+		Key:        key,
+		Object:     object,
+		Effect:     effect,
+		Member:     m.name,
+		Lease:      m.lease,
+		Epoch:      epoch,
+		client:     c.client,
+		prefixes:   c.prefixes,
+		membership: m,
 	}
 }
 
@@ -266,7 +274,7 @@ func (c *Controller[V]) Stats() Stats {
 	s := Stats{
 		Members: len(c.Members()),
 		Blocked: c.replica.numBlocked(),
-		Lost:    c.replica.lost.Load(),
+		Lost:    c.replica.membershipsLost.Load(),
 	}
 	for _, key := range c.Objects.Store().Keys() {
 		if c.Owns(key) {

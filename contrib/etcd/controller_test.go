@@ -12,11 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"example.com/typedqueue"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"example.com/typedqueue"
 )
 
 // The tests that need an etcd server are in the repository's test/etcd directory.
@@ -92,46 +93,46 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 		{
 			name:  "owned by the peer",
 			key:   peerKey,
-			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinedAt)) },
+			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinRev)) },
 			want:  typedqueue.Stats{},
 		},
 		{
 			name:  "held by the peer",
 			key:   selfKey,
-			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinedAt, selfKey)) },
+			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinRev, selfKey)) },
 			want:  typedqueue.Stats{},
 		},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// Substitute a queue that does not wait for the informers.
 				var queue typedqueue.RateLimitingQueue[string]
 				c := newTestController(new(clientv3.Client))
 				c.replica = newReplica(&queue, c.keys, c.priority)
 				m := joinAlone(t, c.replica)
-				if test.setup != nil {
-					test.setup(c.replica, m)
+				if tt.setup != nil {
+					tt.setup(c.replica, m)
 				}
 
 				reconcile := func(ctx context.Context, _ *Task[string]) error {
-					if test.loseLease {
+					if tt.loseLease {
 						c.replica.end(m, errLeaseExpired)
 						<-ctx.Done()
 					}
-					return test.result
+					return tt.result
 				}
 				runner := c.Runner
 				runner.Queue = &queue
 				runner.Process = func(ctx context.Context, key string) error {
 					return c.process(ctx, key, reconcile)
 				}
-				queue.Add(test.key)
+				queue.Add(tt.key)
 				go runner.Run(t.Context())
 				synctest.Wait()
 
 				ignore := cmpopts.IgnoreFields(typedqueue.Stats{}, "Adds", "Completed")
-				if diff := cmp.Diff(test.want, queue.Stats(), ignore); diff != "" {
+				if diff := cmp.Diff(tt.want, queue.Stats(), ignore); diff != "" {
 					t.Errorf("Stats (-want +got):\n%s", diff)
 				}
 			})
@@ -151,16 +152,16 @@ func TestUpToDateKeysHaveBackgroundPriority(t *testing.T) {
 		{name: "no object", effect: 6, want: 0},
 		{name: "neither", want: backgroundPriority},
 	}
-	for _, test := range tests {
+	for _, tt := range tests {
 		c := newTestController(new(clientv3.Client))
-		if test.object != 0 {
-			c.Objects.Store().Add(Object[string]{Key: "key", Revision: test.object})
+		if tt.object != 0 {
+			c.Objects.Store().Add(Object[string]{Key: "key", Revision: tt.object})
 		}
-		if test.effect != 0 {
-			c.effects.Store().Add(Object[[]byte]{Key: "key", Revision: test.effect})
+		if tt.effect != 0 {
+			c.effects.Store().Add(Object[[]byte]{Key: "key", Revision: tt.effect})
 		}
-		if got := c.priority("key"); got != test.want {
-			t.Errorf("%s: priority = %d, want %d", test.name, got, test.want)
+		if got := c.priority("key"); got != tt.want {
+			t.Errorf("%s: priority = %d, want %d", tt.name, got, tt.want)
 		}
 	}
 }

@@ -11,17 +11,19 @@ import (
 	"sync"
 	"time"
 
-	"example.com/typedqueue"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/clientv3util"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/time/rate"
+
+	"example.com/typedqueue"
 )
 
 const (
-	// leaseChecksPerTTL is twice as often as the etcd client renews a lease.
+	// leaseChecksPerTTL is the number of times that a lease is checked per TTL.
+	// The etcd client renews it three times per TTL; check twice per renewal.
 	leaseChecksPerTTL = 6
 
 	// logInterval is how often a persistent error is logged.
@@ -45,10 +47,6 @@ type coordinator struct {
 
 	// session is the latest session. It is nil once its lease has been revoked.
 	session *concurrency.Session
-
-	// The value and revision of the member key, as far as they are known.
-	reported   report
-	reportedAt int64
 }
 
 // WaitSynced returns immediately, because the replica pauses the queue itself.
@@ -87,7 +85,7 @@ func (c *coordinator) Run(ctx context.Context) error {
 		}
 
 		lostAt = time.Now()
-		c.replica.lost.Add(1)
+		c.replica.membershipsLost.Add(1)
 		c.logger.WarnContext(ctx, "typedqueue: etcd membership lost; queue paused",
 			"member", m.name, "err", context.Cause(m.ctx))
 	}
@@ -121,62 +119,72 @@ func (c *coordinator) join(ctx context.Context) (*membership, error) {
 		return nil, err
 	}
 
-	// etcd renews all leases when it restarts, so our previous member key could
+	// etcd renews all leases when it restarts, so our previous member record could
 	// otherwise hold on to our name and our keys for another TTL.
 	if err := c.closeSession(ctx); err != nil {
 		return nil, err
 	}
 
-	m := &membership{reportDue: make(chan struct{}, 1), deadline: time.Now().Add(c.ttl)}
-	m.ctx, m.cancel = context.WithCancelCause(ctx)
-
 	// A slow join would yield a membership that is about to expire. The timeout
-	// cannot be part of m.ctx, which the session goes on using.
-	timeout := time.AfterFunc(c.ttl/2, func() { m.cancel(errJoinTimeout) })
-	err := c.register(m)
+	// cannot be a deadline on ctx, which lasts as long as the membership.
+	ctx, cancel := context.WithCancelCause(ctx)
+	timeout := time.AfterFunc(c.ttl/2, func() { cancel(errJoinTimeout) })
+	m, err := c.register(ctx, cancel)
 	if !timeout.Stop() {
 		err = errJoinTimeout
 	}
 	if err != nil {
-		m.cancel(err)
+		cancel(err)
 		return nil, err
 	}
 	return m, nil
 }
 
-// register opens a session, creates the member key and fills in the rest of m.
-func (c *coordinator) register(m *membership) error {
+// register opens a session and creates the member record. The membership that
+// it returns takes over ctx and its cancel function.
+func (c *coordinator) register(ctx context.Context, cancel context.CancelCauseFunc) (*membership, error) {
+	requestedAt := time.Now()
 	session, err := concurrency.NewSession(c.client,
-		concurrency.WithContext(m.ctx),
+		concurrency.WithContext(ctx),
 		concurrency.WithTTL(int(math.Ceil(c.ttl.Seconds()))))
 	if err != nil {
-		return fmt.Errorf("typedqueue: open session: %w", err)
+		return nil, fmt.Errorf("typedqueue: open session: %w", err)
 	}
 	c.session = session
-	m.lease = session.Lease()
-	m.name = cmp.Or(c.name, fmt.Sprintf("%016x", m.lease))
+	lease := session.Lease()
+	name := cmp.Or(c.name, fmt.Sprintf("%016x", lease))
 
 	// Listing in the same transaction starts the view exactly at the join.
-	key := c.prefix + m.name
-	c.reported = c.replica.initialReport()
-	put := clientv3.OpPut(key, c.reported.encode(), clientv3.WithLease(m.lease))
+	recordKey := c.prefix + name
+	initial := c.replica.initialReport()
+	put := clientv3.OpPut(recordKey, initial.encode(), clientv3.WithLease(lease))
 	list := clientv3.OpGet(c.prefix, clientv3.WithPrefix())
-	resp, err := c.client.Txn(m.ctx).If(clientv3util.KeyMissing(key)).Then(put, list).Commit()
+	resp, err := c.client.Txn(ctx).If(clientv3util.KeyMissing(recordKey)).Then(put, list).Commit()
 	if err != nil {
-		return fmt.Errorf("typedqueue: create member key: %w", err)
+		return nil, fmt.Errorf("typedqueue: create member record: %w", err)
 	}
 	if !resp.Succeeded {
-		return fmt.Errorf("typedqueue: member name %q is in use", m.name)
+		return nil, fmt.Errorf("typedqueue: member name %q is in use", name)
 	}
-	m.joinedAt = resp.Header.Revision
-	c.reportedAt = m.joinedAt
 
-	members := make(map[string]member)
+	members := make(map[string]memberRecord)
 	for _, kv := range resp.Responses[1].GetResponseRange().Kvs {
-		members[c.memberName(kv)] = parseMember(kv.CreateRevision, kv.Value)
+		members[c.memberName(kv)] = parseMemberRecord(kv.CreateRevision, kv.Value)
 	}
-	m.view = newView(m.name, members, newPlacement)
-	return nil
+
+	m := &membership{
+		name:       name,
+		lease:      lease,
+		joinRev:    resp.Header.Revision,
+		ctx:        ctx,
+		cancel:     cancel,
+		reportDue:  make(chan struct{}, 1),
+		lastReport: initial,
+		view:       newView(name, members, newPlacement),
+		deadline:   requestedAt.Add(c.ttl),
+	}
+	m.reportRev.Store(m.joinRev)
+	return m, nil
 }
 
 func (c *coordinator) memberName(kv *mvccpb.KeyValue) string {
@@ -191,7 +199,7 @@ func (c *coordinator) leave(ctx context.Context) {
 }
 
 // closeSession revokes the lease of the latest session, which deletes its member
-// key. Unlike Session.Close, it works after the session's context is canceled.
+// record. Unlike Session.Close, it works after the session's context is canceled.
 func (c *coordinator) closeSession(ctx context.Context) error {
 	if c.session == nil {
 		return nil
@@ -220,17 +228,18 @@ func (c *coordinator) maintain(m *membership) {
 	wg.Wait()
 }
 
-// watchMembers keeps m's view up to date. The protocol needs every epoch, so if
-// the watch fails, listing again would not do and m must end.
+// watchMembers keeps m's view up to date. If the watch cannot be resumed, m
+// must end: the protocol needs every join and leave, and a new list would skip
+// those that happened in between.
 func (c *coordinator) watchMembers(m *membership) {
-	w := watcher{client: c.client, prefix: c.prefix, revision: m.joinedAt}
+	w := watcher{client: c.client, prefix: c.prefix, revision: m.joinRev}
 	err := w.run(m.ctx, func(events []*clientv3.Event) {
 		for _, event := range events {
 			c.replica.apply(m, change{
 				revision: event.Kv.ModRevision,
 				name:     c.memberName(event.Kv),
 				deleted:  event.Type == clientv3.EventTypeDelete,
-				member:   parseMember(event.Kv.CreateRevision, event.Kv.Value),
+				record:   parseMemberRecord(event.Kv.CreateRevision, event.Kv.Value),
 			})
 		}
 	})
@@ -281,7 +290,7 @@ func (c *coordinator) checkLease(m *membership, timeout time.Duration) {
 	_ = c.client.RequestProgress(clientv3.WithRequireLeader(ctx))
 }
 
-// publishReports keeps the report in the member key up to date until m ends.
+// publishReports keeps the report in the member record up to date until m ends.
 func (c *coordinator) publishReports(m *membership) {
 	sometimes := rate.Sometimes{Interval: logInterval}
 	var retry <-chan time.Time
@@ -296,7 +305,7 @@ func (c *coordinator) publishReports(m *membership) {
 		if err := c.writeReport(m); err != nil && m.ctx.Err() == nil {
 			retry = time.After(retryInterval)
 			sometimes.Do(func() {
-				c.logger.WarnContext(m.ctx, "typedqueue: cannot update the member key", "err", err)
+				c.logger.WarnContext(m.ctx, "typedqueue: cannot update the member record", "err", err)
 			})
 		}
 	}
@@ -304,35 +313,38 @@ func (c *coordinator) publishReports(m *membership) {
 
 // writeReport writes m's report if it has changed.
 func (c *coordinator) writeReport(m *membership) error {
-	next, changed := c.replica.nextReport(m, c.reported)
+	next, changed := c.replica.nextReport(m, m.lastReport)
 	if !changed {
 		return nil
 	}
 
 	// The condition keeps a delayed request from overwriting a newer report.
-	key := c.prefix + m.name
+	recordKey := c.prefix + m.name
 	resp, err := c.client.Txn(m.ctx).
-		If(clientv3.Compare(clientv3.ModRevision(key), "=", c.reportedAt)).
-		Then(clientv3.OpPut(key, next.encode(), clientv3.WithLease(m.lease))).
-		Else(clientv3.OpGet(key)).
+		If(clientv3.Compare(clientv3.ModRevision(recordKey), "=", m.reportRev.Load())).
+		Then(clientv3.OpPut(recordKey, next.encode(), clientv3.WithLease(m.lease))).
+		Else(clientv3.OpGet(recordKey)).
 		Commit()
 	if err != nil {
 		return err
 	}
 	if resp.Succeeded {
-		c.reported = next
-		c.reportedAt = resp.Header.Revision
+		m.lastReport = next
+		m.reportRev.Store(resp.Header.Revision)
 		return nil
 	}
 
 	kvs := resp.Responses[0].GetResponseRange().Kvs
-	if len(kvs) == 0 || kvs[0].CreateRevision != m.joinedAt {
-		c.replica.end(m, errKeyDeleted)
+	if len(kvs) == 0 || kvs[0].CreateRevision != m.joinRev {
+		c.replica.end(m, errRecordDeleted)
 		return nil
 	}
 
-	// An earlier write took effect although it returned an error.
-	c.reportedAt = kvs[0].ModRevision
+	// An earlier write took effect although it returned an error. Try again at
+	// its revision. The outdated m.lastReport cannot suppress that attempt: epochs
+	// only advance, and within one the reported keys only shrink, so a report
+	// never changes back.
+	m.reportRev.Store(kvs[0].ModRevision)
 	m.requestReport()
 	return nil
 }

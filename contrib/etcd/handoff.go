@@ -6,22 +6,26 @@ import (
 	"maps"
 	"slices"
 
-	"example.com/typedqueue"
 	"github.com/cespare/xxhash/v2"
 	"github.com/dgryski/go-rendezvous"
+
+	"example.com/typedqueue"
 )
 
 // This file defines the handoff protocol. It does no I/O and no locking, which
-// lets model_test.go check it in every interleaving.
+// lets model_test.go check every interleaving of three members over three or
+// four joins and leaves, and random interleavings of five members.
 //
-// Each member has a member key in etcd, attached to its lease. All members see
-// the changes to these keys in the same order, but not at the same time. An
-// epoch is a period in which no member joins or leaves. Within an epoch, every
-// key has exactly one owner.
+// In this file, a key always identifies an object to be reconciled. The entry
+// that a member keeps in etcd, attached to its lease, is its member record.
 //
-// A member holds a key while it runs a task for it. The value of a member key
-// is a report: the revision that the member has seen, and the keys that it
-// still holds although it no longer owns them.
+// All members see the changes to the member records in the same order, but not
+// at the same time. An epoch is a period in which no member joins or leaves.
+// Within an epoch, every key has exactly one owner.
+//
+// A member holds a key while it runs a task for it. Its record contains a
+// report: the revision that the member has seen, and the keys that it still
+// holds although it no longer owns them.
 //
 // A member may acquire a key if it owns the key in the latest epoch it knows,
 // and every other member meets two conditions:
@@ -52,7 +56,7 @@ func newPlacement(members []string) placement {
 	return rendezvous.New(members, xxhash.Sum64String).Lookup
 }
 
-// A report is the value of a member key.
+// A report is the value of a member record.
 type report struct {
 	// Seen is the revision of the latest change that the member has seen. Zero
 	// stands for the revision at which it joined.
@@ -62,8 +66,8 @@ type report struct {
 	Holds [][]byte `json:"holds,omitempty"`
 }
 
-func newReport(seen int64, holds typedqueue.Set[string]) report {
-	r := report{Seen: seen}
+func newReport(seenRev int64, holds typedqueue.Set[string]) report {
+	r := report{Seen: seenRev}
 	for _, key := range slices.Sorted(holds.All()) {
 		r.Holds = append(r.Holds, []byte(key))
 	}
@@ -78,34 +82,34 @@ func (r report) encode() string {
 	return string(data)
 }
 
-// A member is a parsed member key.
-type member struct {
-	joinedAt int64 // the revision at which the key was created
-	seen     int64
-	holds    typedqueue.Set[string]
+// A memberRecord is a member's entry in etcd, in parsed form.
+type memberRecord struct {
+	joinRev int64                  // the revision at which the record was created
+	seenRev int64                  // report.Seen, or joinRev if that is later
+	holds   typedqueue.Set[string] // report.Holds
 }
 
-// parseMember parses the value of a member key. A member with a malformed report
-// is taken to have seen nothing, which blocks every key.
-func parseMember(joinedAt int64, value []byte) member {
+// parseMemberRecord parses the value of a member record. A member with a
+// malformed report is taken to have seen nothing, which blocks every key.
+func parseMemberRecord(joinRev int64, value []byte) memberRecord {
 	var r report
 	if err := json.Unmarshal(value, &r); err != nil {
-		return member{joinedAt: joinedAt}
+		return memberRecord{joinRev: joinRev}
 	}
 
 	holds := typedqueue.SetOf[string]()
 	for _, key := range r.Holds {
 		holds.Insert(string(key))
 	}
-	return member{joinedAt: joinedAt, seen: max(joinedAt, r.Seen), holds: holds}
+	return memberRecord{joinRev: joinRev, seenRev: max(joinRev, r.Seen), holds: holds}
 }
 
-// A change is a write to a member key, or its deletion.
+// A change is a write to a member record, or its deletion.
 type change struct {
 	revision int64
 	name     string
 	deleted  bool
-	member   member // unless deleted
+	record   memberRecord // unless deleted
 }
 
 // An epoch is a period in which no member joins or leaves.
@@ -119,45 +123,45 @@ type epoch struct {
 type view struct {
 	self    string
 	place   func(members []string) placement
-	seen    int64             // the revision of the latest change
-	members map[string]member // including self
-	epochs  []epoch           // oldest first; never empty
+	seenRev int64                   // the revision of the latest change
+	members map[string]memberRecord // including self
+	epochs  []epoch                 // oldest first; never empty
 }
 
 // newView returns the view of self, given the members at the time it joined.
-func newView(self string, members map[string]member, place func([]string) placement) *view {
-	v := &view{self: self, place: place, seen: members[self].joinedAt, members: members}
+func newView(self string, members map[string]memberRecord, place func([]string) placement) *view {
+	v := &view{self: self, place: place, seenRev: members[self].joinRev, members: members}
 	v.startEpoch()
 	return v
 }
 
 // apply updates v. It must be called for every change, in order.
 func (v *view) apply(c change) {
-	v.seen = c.revision
+	v.seenRev = c.revision
 	switch {
 	case c.deleted:
 		delete(v.members, c.name)
 		v.startEpoch()
-	case c.member.joinedAt == c.revision:
-		v.members[c.name] = c.member
+	case c.record.joinRev == c.revision:
+		v.members[c.name] = c.record
 		v.startEpoch()
 	default:
-		v.members[c.name] = c.member
+		v.members[c.name] = c.record
 	}
 	v.pruneEpochs()
 }
 
 func (v *view) startEpoch() {
 	names := slices.Sorted(maps.Keys(v.members))
-	v.epochs = append(v.epochs, epoch{start: v.seen, members: names, ownerOf: v.place(names)})
+	v.epochs = append(v.epochs, epoch{start: v.seenRev, members: names, ownerOf: v.place(names)})
 }
 
 // pruneEpochs drops the epochs whose end all other members have reported seeing.
 func (v *view) pruneEpochs() {
-	seenByAll := v.seen
-	for name, m := range v.members {
+	seenByAll := v.seenRev
+	for name, record := range v.members {
 		if name != v.self {
-			seenByAll = min(seenByAll, m.seen)
+			seenByAll = min(seenByAll, record.seenRev)
 		}
 	}
 	for len(v.epochs) > 1 && v.epochs[1].start <= seenByAll {
@@ -176,8 +180,8 @@ func (v *view) owns(key string) bool {
 
 // blocked reports whether another member may hold key.
 func (v *view) blocked(key string) bool {
-	for name, m := range v.members {
-		if name != v.self && v.mayHold(name, m, key) {
+	for name, record := range v.members {
+		if name != v.self && v.mayHold(name, record, key) {
 			return true
 		}
 	}
@@ -185,19 +189,20 @@ func (v *view) blocked(key string) bool {
 }
 
 // mayHold reports whether the named member fails either condition for key.
-func (v *view) mayHold(name string, m member, key string) bool {
-	if m.holds.Contains(key) {
+func (v *view) mayHold(name string, record memberRecord, key string) bool {
+	if record.holds.Contains(key) {
 		return true
 	}
 	for _, e := range slices.Backward(v.epochs) {
 		if e.ownerOf(key) == name {
 			return true
 		}
-		if e.start <= m.seen {
+		if e.start <= record.seenRev {
 			return false // e is the epoch of the report
 		}
 	}
-	// The report is from before self joined, when m may have owned anything.
+	// The report is from before self joined, when the member may have owned
+	// any key.
 	return true
 }
 
@@ -210,9 +215,9 @@ func (v *view) nextReport(last report, held typedqueue.Set[string]) (next report
 			notOwned.Insert(key)
 		}
 	}
-	next = newReport(v.seen, notOwned)
+	next = newReport(v.seenRev, notOwned)
 
-	lastSeen := max(last.Seen, v.members[v.self].joinedAt)
+	lastSeen := max(last.Seen, v.members[v.self].joinRev)
 	sameEpoch := lastSeen >= v.currentEpoch().start
 	sameHolds := slices.EqualFunc(last.Holds, next.Holds, bytes.Equal)
 	return next, !sameEpoch || !sameHolds

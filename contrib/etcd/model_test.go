@@ -10,9 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/typedqueue"
 	"github.com/cespare/xxhash/v2"
 	"pgregory.net/rapid"
+
+	"example.com/typedqueue"
 )
 
 // This file model-checks the handoff protocol. Simulated processes use the real
@@ -76,42 +77,42 @@ func TestPropertyHandoffIsCorrectForFiveReplicas(t *testing.T) {
 
 func TestModelRejectsMutants(t *testing.T) {
 	// Each mutant is a plausible but incorrect version of view.mayHold.
-	mutants := map[string]func(v *view, name string, m member) bool{
-		"never waits": func(*view, string, member) bool {
+	mutants := map[string]func(v *view, name string, record memberRecord) bool{
+		"never waits": func(*view, string, memberRecord) bool {
 			return false
 		},
-		"ignores earlier owners": func(_ *view, _ string, m member) bool {
-			return m.holds.Contains(modelKey)
+		"ignores earlier owners": func(_ *view, _ string, record memberRecord) bool {
+			return record.holds.Contains(modelKey)
 		},
-		"ignores reported keys": func(v *view, name string, m member) bool {
-			m.holds = nil
-			return v.mayHold(name, m, modelKey)
+		"ignores reported keys": func(v *view, name string, record memberRecord) bool {
+			record.holds = nil
+			return v.mayHold(name, record, modelKey)
 		},
-		"looks back only one epoch": func(v *view, name string, m member) bool {
-			if n := len(v.epochs); n >= 2 && m.seen >= v.epochs[0].start {
-				m.seen = max(m.seen, v.epochs[n-2].start)
+		"looks back only one epoch": func(v *view, name string, record memberRecord) bool {
+			if n := len(v.epochs); n >= 2 && record.seenRev >= v.epochs[0].start {
+				record.seenRev = max(record.seenRev, v.epochs[n-2].start)
 			}
-			return v.mayHold(name, m, modelKey)
+			return v.mayHold(name, record, modelKey)
 		},
-		"skips the epoch of the report": func(v *view, name string, m member) bool {
-			if m.seen >= v.epochs[0].start {
-				m.seen += revisionsPerEpoch
+		"skips the epoch of the report": func(v *view, name string, record memberRecord) bool {
+			if record.seenRev >= v.epochs[0].start {
+				record.seenRev += revisionsPerEpoch
 			}
-			return v.mayHold(name, m, modelKey)
+			return v.mayHold(name, record, modelKey)
 		},
-		"trusts reports from before joining": func(v *view, name string, m member) bool {
-			m.seen = max(m.seen, v.epochs[0].start)
-			return v.mayHold(name, m, modelKey)
+		"trusts reports from before joining": func(v *view, name string, record memberRecord) bool {
+			record.seenRev = max(record.seenRev, v.epochs[0].start)
+			return v.mayHold(name, record, modelKey)
 		},
-		"waits for a report that never comes": func(v *view, name string, m member) bool {
-			return m.seen <= v.currentEpoch().start || v.mayHold(name, m, modelKey)
+		"waits for a report that never comes": func(v *view, name string, record memberRecord) bool {
+			return record.seenRev <= v.currentEpoch().start || v.mayHold(name, record, modelKey)
 		},
 	}
 	for name, mayHold := range mutants {
 		t.Run(name, func(t *testing.T) {
 			blocked := func(v *view, _ string) bool {
-				for name, m := range v.members {
-					if name != v.self && mayHold(v, name, m) {
+				for name, record := range v.members {
+					if name != v.self && mayHold(v, name, record) {
 						return true
 					}
 				}
@@ -152,7 +153,7 @@ type model struct {
 type state struct {
 	*model
 	revision  int64
-	members   map[string]member // the member keys in etcd
+	members   map[string]memberRecord // the member records in etcd
 	processes []process
 	violation error // of safety, by the latest step
 }
@@ -160,10 +161,10 @@ type state struct {
 // A process is a simulated replica.
 type process struct {
 	name      string
-	heldUnder int64 // joinedAt when it acquired the key; zero if not held
+	heldUnder int64 // joinRev when it acquired the key; zero if not held
 
 	// These are zero if the process knows that it is not a member.
-	joinedAt  int64
+	joinRev   int64
 	view      *view
 	inbox     []change // not yet delivered by its watch
 	published report
@@ -210,13 +211,13 @@ func (s *state) join(p *process) bool {
 	if p.view != nil || !s.startEpoch() {
 		return false
 	}
-	p.joinedAt = s.revision
+	p.joinRev = s.revision
 	s.publish(p, newReport(0, p.held()))
 	p.view = newView(p.name, s.members, s.place)
 	return true
 }
 
-// loseLease deletes p's member key. If p holds the key, it does not notice
+// loseLease deletes p's member record. If p holds the key, it does not notice
 // until its watch tells it. Otherwise this is the same as leaving.
 func (s *state) loseLease(p *process) bool {
 	if !s.isMember(p) || !s.startEpoch() {
@@ -279,7 +280,7 @@ func (s *state) acquire(p *process) bool {
 	}
 	s.violation = s.checkSafety(p)
 	s.acquisitions++
-	p.heldUnder = p.joinedAt
+	p.heldUnder = p.joinRev
 	return true
 }
 
@@ -306,11 +307,11 @@ func (s *state) startEpoch() bool {
 	return true
 }
 
-// publish writes r to p's member key.
+// publish writes r to p's member record.
 func (s *state) publish(p *process, r report) {
 	p.published = r
-	m := parseMember(p.joinedAt, []byte(r.encode()))
-	s.commit(change{revision: s.revision, name: p.name, member: m})
+	record := parseMemberRecord(p.joinRev, []byte(r.encode()))
+	s.commit(change{revision: s.revision, name: p.name, record: record})
 }
 
 // commit applies c to etcd and sends it to every watch.
@@ -319,7 +320,7 @@ func (s *state) commit(c change) {
 	if c.deleted {
 		delete(s.members, c.name)
 	} else {
-		s.members[c.name] = c.member
+		s.members[c.name] = c.record
 	}
 
 	for i, p := range s.processes {
@@ -336,9 +337,9 @@ func (s *state) checkSafety(p *process) error {
 		if other.heldUnder == 0 {
 			continue
 		}
-		hasLease := s.members[other.name].joinedAt == other.heldUnder
+		hasLease := s.members[other.name].joinRev == other.heldUnder
 		known, ok := p.view.members[other.name]
-		if hasLease || (ok && known.joinedAt == other.joinedAt) {
+		if hasLease || (ok && known.joinRev == other.joinRev) {
 			return fmt.Errorf("safety: %s still holds the key", other.name)
 		}
 	}
@@ -391,8 +392,8 @@ func (s *state) clone() *state {
 func (s *state) fingerprint() string {
 	var b []byte
 	epochOf := func(revision int64) byte { return byte(revision / revisionsPerEpoch) }
-	addMember := func(m member) {
-		b = append(b, 'm', epochOf(m.joinedAt), epochOf(m.seen), byte(m.holds.Len()))
+	addRecord := func(record memberRecord) {
+		b = append(b, 'm', epochOf(record.joinRev), epochOf(record.seenRev), byte(record.holds.Len()))
 	}
 	addReport := func(r report) {
 		b = append(b, 'r', epochOf(r.Seen), byte(len(r.Holds)))
@@ -400,7 +401,7 @@ func (s *state) fingerprint() string {
 
 	b = append(b, epochOf(s.revision))
 	for _, p := range s.processes {
-		b = append(b, 'p', epochOf(p.joinedAt), epochOf(p.heldUnder))
+		b = append(b, 'p', epochOf(p.joinRev), epochOf(p.heldUnder))
 		if p.view == nil {
 			continue
 		}
@@ -409,14 +410,14 @@ func (s *state) fingerprint() string {
 			addReport(*p.pending)
 		}
 		for _, name := range s.names {
-			addMember(p.view.members[name])
+			addRecord(p.view.members[name])
 		}
 		for _, e := range p.view.epochs {
 			b = append(b, 'e', epochOf(e.start))
 			b = append(b, e.ownerOf(modelKey)...)
 		}
 		for _, c := range p.inbox {
-			addMember(c.member)
+			addRecord(c.record)
 			b = append(b, c.name...)
 		}
 	}
@@ -430,7 +431,7 @@ func (m *model) place(members []string) placement {
 
 // emptyGroup returns the state in which no process has joined.
 func (m *model) emptyGroup() *state {
-	s := &state{model: m, members: make(map[string]member)}
+	s := &state{model: m, members: make(map[string]memberRecord)}
 	for _, name := range m.names {
 		s.processes = append(s.processes, process{name: name})
 	}

@@ -8,14 +8,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/typedqueue"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/typedqueue"
 )
 
 // Reasons why a membership ends.
 var (
-	errLeaseExpired = errors.New("typedqueue: etcd lease was not renewed in time")
-	errKeyDeleted   = errors.New("typedqueue: member key was deleted")
+	errLeaseExpired  = errors.New("typedqueue: etcd lease was not renewed in time")
+	errRecordDeleted = errors.New("typedqueue: member record was deleted")
 )
 
 // Reasons why a key cannot be acquired.
@@ -27,9 +28,9 @@ var (
 
 // A membership lasts from joining the group until leaving it or losing the lease.
 type membership struct {
-	name     string
-	lease    clientv3.LeaseID
-	joinedAt int64 // the revision at which the member key was created
+	name    string
+	lease   clientv3.LeaseID
+	joinRev int64 // the revision at which the member record was created
 
 	// ctx is done when the membership has ended; see replica.end.
 	ctx    context.Context
@@ -37,6 +38,14 @@ type membership struct {
 
 	// reportDue signals that a new report may be needed. Its capacity is one.
 	reportDue chan struct{}
+
+	// lastReport is the latest report that etcd has confirmed. After the join,
+	// only coordinator.writeReport uses it.
+	lastReport report
+
+	// reportRev is the latest known revision of the member record. Reports and
+	// commits are conditional on it.
+	reportRev atomic.Int64
 
 	// These are guarded by replica.mu.
 	view     *view
@@ -58,7 +67,7 @@ type replica struct {
 	keys     func() typedqueue.Set[string] // all keys, whoever owns them
 	priority func(key string) int          // for a key that has been gained
 
-	lost atomic.Uint64 // Stats.Lost
+	membershipsLost atomic.Uint64 // Stats.Lost
 
 	// mu guards the fields below. It is locked before the queue's own mutex.
 	mu      sync.Mutex
@@ -170,7 +179,7 @@ func (r *replica) endLocked(m *membership, cause error) {
 // apply updates m's view, and enqueues the keys that c unblocks or moves to m.
 func (r *replica) apply(m *membership, c change) {
 	if c.deleted && c.name == m.name {
-		r.end(m, errKeyDeleted)
+		r.end(m, errRecordDeleted)
 		return
 	}
 

@@ -6,14 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"example.com/typedqueue"
 	"github.com/google/go-cmp/cmp"
+
+	"example.com/typedqueue"
 )
 
 // In these tests, "self" joins an empty group and "peer" may join after it.
 const (
-	selfJoinedAt = 10
-	peerJoinedAt = 11
+	selfJoinRev = 10
+	peerJoinRev = 11
 )
 
 // While both are members, each owns one of these keys.
@@ -39,10 +40,10 @@ func newTestReplica() *replica {
 
 // joinAlone makes r the only member.
 func joinAlone(t *testing.T, r *replica) *membership {
-	members := map[string]member{"self": {joinedAt: selfJoinedAt}}
+	members := map[string]memberRecord{"self": {joinRev: selfJoinRev}}
 	m := &membership{
 		name:      "self",
-		joinedAt:  selfJoinedAt,
+		joinRev:   selfJoinRev,
 		reportDue: make(chan struct{}, 1),
 		view:      newView("self", members, newPlacement),
 		deadline:  time.Now().Add(time.Hour),
@@ -54,8 +55,8 @@ func joinAlone(t *testing.T, r *replica) *membership {
 
 // peerReport returns the change in which the peer reports holding keys.
 func peerReport(revision int64, keys ...string) change {
-	value := newReport(peerJoinedAt, typedqueue.SetOf(keys...)).encode()
-	return change{revision: revision, name: "peer", member: parseMember(peerJoinedAt, []byte(value))}
+	value := newReport(peerJoinRev, typedqueue.SetOf(keys...)).encode()
+	return change{revision: revision, name: "peer", record: parseMemberRecord(peerJoinRev, []byte(value))}
 }
 
 // checkDequeued empties r's queue and checks what it delivered, in any order.
@@ -106,10 +107,10 @@ func TestReplicaEnqueuesGainedKeys(t *testing.T) {
 	m := joinAlone(t, r)
 	checkDequeued(t, r, selfKey, peerKey)
 
-	r.apply(m, peerReport(peerJoinedAt))
+	r.apply(m, peerReport(peerJoinRev))
 	checkDequeued(t, r)
 
-	r.apply(m, change{revision: peerJoinedAt + 1, name: "peer", deleted: true})
+	r.apply(m, change{revision: peerJoinRev + 1, name: "peer", deleted: true})
 	checkDequeued(t, r, peerKey)
 
 	r.end(m, errLeaseExpired)
@@ -120,21 +121,21 @@ func TestReplicaEnqueuesGainedKeys(t *testing.T) {
 func TestBlockedKeyIsEnqueuedAfterHandoff(t *testing.T) {
 	r := newTestReplica()
 	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	r.apply(m, peerReport(peerJoinRev, selfKey))
 	checkAcquire(t, r, selfKey, errBlocked)
 	checkDequeued(t, r, peerKey)
 
-	r.apply(m, peerReport(peerJoinedAt+1))
+	r.apply(m, peerReport(peerJoinRev+1))
 	checkDequeued(t, r, selfKey)
-	if _, epoch, err := r.acquire(selfKey); epoch != peerJoinedAt || err != nil {
-		t.Errorf("acquire = epoch %d, %v; want epoch %d, nil", epoch, err, peerJoinedAt)
+	if _, epoch, err := r.acquire(selfKey); epoch != peerJoinRev || err != nil {
+		t.Errorf("acquire = epoch %d, %v; want epoch %d, nil", epoch, err, peerJoinRev)
 	}
 }
 
 func TestBlockedKeyReturnsToBacklogWhenMembershipEnds(t *testing.T) {
 	r := newTestReplica()
 	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	r.apply(m, peerReport(peerJoinRev, selfKey))
 	checkAcquire(t, r, selfKey, errBlocked)
 	checkDequeued(t, r, peerKey)
 
@@ -147,9 +148,9 @@ func TestBlockedKeyReturnsToBacklogWhenMembershipEnds(t *testing.T) {
 func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
 	r := newTestReplica()
 	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinedAt, selfKey))
+	r.apply(m, peerReport(peerJoinRev, selfKey))
 	checkAcquire(t, r, selfKey, errBlocked)
-	r.apply(m, peerReport(peerJoinedAt+1))
+	r.apply(m, peerReport(peerJoinRev+1))
 
 	const want = "changed"
 	r.queue.Add(want)
@@ -161,8 +162,8 @@ func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
 func TestMalformedReportBlocksKeys(t *testing.T) {
 	r := newTestReplica()
 	m := joinAlone(t, r)
-	peer := parseMember(peerJoinedAt, []byte("not JSON"))
-	r.apply(m, change{revision: peerJoinedAt, name: "peer", member: peer})
+	peer := parseMemberRecord(peerJoinRev, []byte("not JSON"))
+	r.apply(m, change{revision: peerJoinRev, name: "peer", record: peer})
 	checkAcquire(t, r, selfKey, errBlocked)
 }
 
@@ -186,12 +187,12 @@ func TestPassedDeadlineEndsMembership(t *testing.T) {
 	}
 }
 
-func TestDeletedMemberKeyEndsMembership(t *testing.T) {
+func TestDeletedMemberRecordEndsMembership(t *testing.T) {
 	r := newTestReplica()
 	m := joinAlone(t, r)
-	r.apply(m, change{revision: selfJoinedAt + 1, name: "self", deleted: true})
-	if got := context.Cause(m.ctx); !errors.Is(got, errKeyDeleted) {
-		t.Errorf("membership ended with %v, want %v", got, errKeyDeleted)
+	r.apply(m, change{revision: selfJoinRev + 1, name: "self", deleted: true})
+	if got := context.Cause(m.ctx); !errors.Is(got, errRecordDeleted) {
+		t.Errorf("membership ended with %v, want %v", got, errRecordDeleted)
 	}
 }
 
@@ -212,7 +213,7 @@ func TestReplicaReportsMovedKeyUntilReleased(t *testing.T) {
 	checkAcquire(t, r, peerKey, nil)
 	publishIfDue() // nothing to report: self still owns the key
 
-	r.apply(m, peerReport(peerJoinedAt))
+	r.apply(m, peerReport(peerJoinRev))
 	publishIfDue()
 
 	m.requestReport()
@@ -223,8 +224,8 @@ func TestReplicaReportsMovedKeyUntilReleased(t *testing.T) {
 
 	want := []report{
 		{},
-		{Seen: peerJoinedAt, Holds: [][]byte{[]byte(peerKey)}},
-		{Seen: peerJoinedAt},
+		{Seen: peerJoinRev, Holds: [][]byte{[]byte(peerKey)}},
+		{Seen: peerJoinRev},
 	}
 	if diff := cmp.Diff(want, published); diff != "" {
 		t.Errorf("reports (-want +got):\n%s", diff)

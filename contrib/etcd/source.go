@@ -9,20 +9,23 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/typedqueue"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/typedqueue"
 )
 
 const (
 	pageSize    = 1000
 	pageTimeout = time.Minute
 
-	// outagePingTimeout replaces requestTimeout once a Source has reported that
-	// etcd is down. An Informer logs every failure, and a long ping spaces them
-	// out without delaying recovery as a backoff would. It stays below the
-	// minute after which an Informer warns of a slow list.
+	// outagePingTimeout limits the log to about one line per minute during an
+	// outage. An Informer logs every failure of its Source, so after the first
+	// one the Source waits this long for etcd before it fails again. Unlike a
+	// backoff, the wait ends as soon as etcd is back.
+	//
+	// It is less than a minute, after which an Informer warns of a slow list.
 	outagePingTimeout = 55 * time.Second
 )
 
@@ -34,8 +37,9 @@ type Object[V any] struct {
 	// Value is the decoded value. It is meaningful only if Err is nil.
 	Value V
 
-	// Revision is the etcd revision at which the key was last modified, or zero
-	// if the key does not exist.
+	// Revision is the etcd revision at which the key was last modified or, if
+	// a Source is reporting a deletion, deleted. In a [Task], it is zero if the
+	// key does not exist.
 	Revision int64
 
 	// Err is the error from decoding the value, if any.

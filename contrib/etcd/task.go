@@ -14,7 +14,8 @@ var (
 	// has lost its membership or the task has ended.
 	ErrFenced = errors.New("typedqueue: task is fenced")
 
-	// ErrStale reports that the object has changed since the task began.
+	// ErrStale reports that Task.Object is not the current version of the
+	// object. It may have been out of date already when the task began.
 	ErrStale = errors.New("typedqueue: object has changed")
 )
 
@@ -42,10 +43,10 @@ type Task[V any] struct {
 	// fencing token for writes to systems other than etcd.
 	Epoch int64
 
-	client   *clientv3.Client
-	prefixes Prefixes
-	joinedAt int64 // the revision at which the member key was created
-	ended    atomic.Bool
+	client     *clientv3.Client
+	prefixes   Prefixes
+	membership *membership
+	ended      atomic.Bool
 }
 
 // Exists reports whether the object exists. If it does not, the reconcile
@@ -60,42 +61,58 @@ func (t *Task[V]) EffectKey() string {
 }
 
 func (t *Task[V]) objectKey() string { return t.prefixes.Source + t.Key }
-func (t *Task[V]) memberKey() string { return t.prefixes.Members + t.Member }
+func (t *Task[V]) recordKey() string { return t.prefixes.Members + t.Member }
 
 // Commit executes ops in one transaction, provided that the replica is still a
-// member, the task has not ended and the object is unchanged. Otherwise it
-// writes nothing and returns an error that wraps [ErrFenced] or [ErrStale].
-// After any other error, the transaction may or may not have been executed.
+// member, the key has not been handed off and t.Object is current. Otherwise it
+// writes nothing and returns an error that wraps [ErrFenced] or [ErrStale]. A
+// call after the task has ended also fails with ErrFenced.
+//
+// After any other error, such as a timeout, the transaction may have been
+// executed or may still be on its way to etcd. It can then take effect after a
+// later task of this replica, but never once another replica has taken over.
 func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
-	if t.ended.Load() {
-		return nil, fmt.Errorf("%w: the task for %q has ended", ErrFenced, t.Key)
-	}
+	// To hand the key off, the replica must write a report after the task has
+	// ended. So a revision of its record from before the end fences the commit.
+	reportRev := t.membership.reportRev.Load()
+	for !t.ended.Load() {
+		noNewReport := clientv3.Compare(clientv3.ModRevision(t.recordKey()), "=", reportRev)
+		resp, err := t.client.Txn(ctx).
+			If(append(t.Guards(), noNewReport)...).
+			Then(ops...).
+			Else(clientv3.OpGet(t.recordKey(), clientv3.WithKeysOnly())).
+			Commit()
+		if err != nil {
+			return nil, fmt.Errorf("typedqueue: commit %q: %w", t.Key, err)
+		}
+		if resp.Succeeded {
+			return resp, nil
+		}
 
-	resp, err := t.client.Txn(ctx).
-		If(t.Guards()...).
-		Then(ops...).
-		Else(clientv3.OpGet(t.memberKey(), clientv3.WithKeysOnly())).
-		Commit()
-	if err != nil {
-		return nil, fmt.Errorf("typedqueue: commit %q: %w", t.Key, err)
-	}
-	if resp.Succeeded {
-		return resp, nil
-	}
+		// The member record tells us which condition has failed.
+		kvs := resp.Responses[0].GetResponseRange().Kvs
+		if len(kvs) == 0 || kvs[0].CreateRevision != t.membership.joinRev {
+			return nil, fmt.Errorf("%w: %q has lost its lease", ErrFenced, t.Member)
+		}
+		if kvs[0].ModRevision == reportRev {
+			return nil, fmt.Errorf("%w: %q is no longer at revision %d", ErrStale, t.Key, t.Object.Revision)
+		}
 
-	// The member key tells us which of the two guards has failed.
-	kvs := resp.Responses[0].GetResponseRange().Kvs
-	if len(kvs) == 0 || kvs[0].CreateRevision != t.joinedAt {
-		return nil, fmt.Errorf("%w: %q has lost its lease", ErrFenced, t.Member)
+		// There is a new report, which is harmless if the task is still running.
+		reportRev = kvs[0].ModRevision
 	}
-	return nil, fmt.Errorf("%w: %q is no longer at revision %d", ErrStale, t.Key, t.Object.Revision)
+	return nil, fmt.Errorf("%w: the task for %q has ended", ErrFenced, t.Key)
 }
 
-// Guards returns the conditions that the replica is still a member and that the
-// object is unchanged, for use in transactions that Commit cannot express.
+// Guards returns the conditions that the replica is still a member and that
+// t.Object is current, for use in transactions that Commit cannot express.
+//
+// Unlike Commit, they do not detect a handoff. A transaction that reaches etcd
+// after the task has ended, for example because it timed out, can overwrite the
+// effect of the key's next owner.
 func (t *Task[V]) Guards() []clientv3.Cmp {
 	return []clientv3.Cmp{
-		clientv3.Compare(clientv3.CreateRevision(t.memberKey()), "=", t.joinedAt),
+		clientv3.Compare(clientv3.CreateRevision(t.recordKey()), "=", t.membership.joinRev),
 		clientv3.Compare(clientv3.ModRevision(t.objectKey()), "=", t.Object.Revision),
 	}
 }

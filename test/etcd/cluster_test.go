@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"example.com/typedqueue/contrib/etcd"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
+
+	"example.com/typedqueue/contrib/etcd"
 )
 
 var prefixes = etcd.Prefixes{Source: "/orders/", Effects: "/shipped/", Members: "/shippers/"}

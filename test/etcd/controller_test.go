@@ -8,10 +8,11 @@ import (
 	"sync"
 	"testing"
 
-	"example.com/typedqueue"
-	"example.com/typedqueue/contrib/etcd"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/etcd"
 )
 
 // checkCommitRejected checks that task's commit fails with want and writes
@@ -77,6 +78,75 @@ func TestCommitFailsAfterLeaseIsLost(t *testing.T) {
 			second.Lease, second.Epoch, first.Epoch)
 	}
 	second.result <- writeEffect(second.ctx, second.task)
+	c.waitReconciled()
+}
+
+// A txnHookKV calls beforeTxn with the context of each transaction.
+type txnHookKV struct {
+	clientv3.KV
+	beforeTxn func(context.Context)
+}
+
+func (kv txnHookKV) Txn(ctx context.Context) clientv3.Txn {
+	kv.beforeTxn(ctx)
+	return kv.KV.Txn(ctx)
+}
+
+func TestDelayedCommitFailsAfterHandoff(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	key := keyOwnedBy("b", []string{"a", "b"})
+	c.put(prefixes.Source+key, "x")
+
+	// A transaction that uses slowCtx is held up on its way to etcd.
+	slowCtx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	sent, deliver := make(chan struct{}), make(chan struct{})
+	holdUp := sync.OnceFunc(func() {
+		close(sent)
+		<-deliver
+	})
+	client := c.newClient()
+	client.KV = txnHookKV{KV: client.KV, beforeTxn: func(ctx context.Context) {
+		if ctx == slowCtx {
+			holdUp()
+		}
+	}}
+
+	reconcile, nextTask := manualTasks(t)
+	newReplica(t, client, "a").start(t, reconcile)
+	slow := nextTask()
+	commitErr := make(chan error, 1)
+	go func() { commitErr <- writeEffect(slowCtx, slow.task) }()
+	receive(t, "the commit to be sent", sent)
+	slow.result <- typedqueue.Terminal(errors.New("gave up"))
+
+	// The key moves, but a remains a member and the object is unchanged.
+	c.startReplica("b", writeEffect)
+	c.waitReconciled()
+	close(deliver)
+
+	if err := receive(t, "the commit to return", commitErr); !errors.Is(err, etcd.ErrFenced) {
+		t.Errorf("Commit = %v, want %v", err, etcd.ErrFenced)
+	}
+	if got, want := c.effectOf(key).Member, "b"; got != want {
+		t.Errorf("effect was written by %q, want %q", got, want)
+	}
+}
+
+func TestCommitSucceedsAfterConcurrentReport(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	_, nextTask := c.startManualReplica()
+	task := nextTask()
+
+	// Simulate a report whose response has not reached the replica yet.
+	record := prefixes.Members + task.Member
+	c.do(clientv3.OpPut(record, "", clientv3.WithIgnoreValue(), clientv3.WithIgnoreLease()))
+
+	if err := writeEffect(task.ctx, task.task); err != nil {
+		t.Fatalf("Commit = %v, want nil", err)
+	}
 	c.waitReconciled()
 }
 

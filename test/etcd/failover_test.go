@@ -19,8 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"example.com/typedqueue/contrib/etcd"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/typedqueue/contrib/etcd"
 )
 
 // If these environment variables are set, the test binary runs as a replica.

@@ -7,8 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/typedqueue/contrib/etcd"
 	"github.com/google/go-cmp/cmp"
+
+	"example.com/typedqueue/contrib/etcd"
 )
 
 func TestEveryKeyHasOneOwner(t *testing.T) {
@@ -102,7 +103,7 @@ func TestRejoiningReplicaReportsRunningTasks(t *testing.T) {
 	})
 }
 
-// heldKeys returns the keys that the value of a member key lists.
+// heldKeys returns the keys that the value of a member record lists.
 func heldKeys(t *testing.T, value []byte) []string {
 	t.Helper()
 	var report struct{ Holds [][]byte }

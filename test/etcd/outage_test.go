@@ -8,10 +8,11 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"example.com/typedqueue/contrib/debugpage"
 	"example.com/typedqueue/contrib/etcd"
 	queuemetrics "example.com/typedqueue/contrib/prometheus"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // TestOutageIsVisible stops etcd while a replica has a backlog, and checks what

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"example.com/typedqueue/contrib/etcd"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/typedqueue/contrib/etcd"
 )
 
 const (

@@ -10,9 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/etcd"
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 type object = etcd.Object[string]
