@@ -55,6 +55,10 @@ groups:
   #
   # The alert fires if the mean backoff exceeds 5 seconds or if most attempts
   # fail. Raise the 5 if your Limiter's first delay is longer than the default.
+  #
+  # An item that fails and is then only postponed keeps its failure count but
+  # causes no retries, which looks like an infinite backoff. The last line
+  # excludes that case. Its 20m should exceed your Limiter's longest delay.
   - alert: WorkQueueItemsFailing
     expr: |
       workqueue_failing > 0
@@ -66,6 +70,7 @@ groups:
         )
         or rate(workqueue_retries_total[10m]) / rate(workqueue_completed_total[10m]) > 0.5
       )
+      unless (rate(workqueue_retries_total[20m]) == 0 and rate(workqueue_postponed_total[1d]) > 0)
     for: 30m
     labels:
       severity: warning

@@ -169,6 +169,43 @@ tests:
   - alertname: WorkQueueItemsFailing
     eval_time: 60m
 
+- name: an item that fails once and is then only postponed does not keep failing
+  interval: 1m
+  input_series:
+  - series: workqueue_failing{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_retries_total{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_postponed_total{name="orders", instance="a"}
+    values: 0+2x61
+  alert_rule_test:
+  - alertname: WorkQueueItemsFailing
+    eval_time: 31m
+  - alertname: WorkQueueItemsFailing
+    eval_time: 60m
+
+- name: a failing item fires even with a very long backoff
+  interval: 1m
+  input_series:
+  - series: workqueue_failing{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_delayed{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_retries_total{name="orders", instance="a"}
+    values: 0 1x60
+  - series: workqueue_postponed_total{name="orders", instance="a"}
+    values: 0x61
+  alert_rule_test:
+  - alertname: WorkQueueItemsFailing
+    eval_time: 31m
+    exp_alerts:
+    - exp_labels: {severity: warning, name: orders, instance: a}
+      exp_annotations:
+        summary: Queue orders on a has items that keep failing (1).
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsfailing
+
 - name: mostly failing attempts fire even with a short backoff
   interval: 1m
   input_series:

@@ -22,8 +22,8 @@ type collector struct {
 
 // A watchedQueue refers to a queue without keeping it alive.
 type watchedQueue struct {
-	get     func() (q queue, ok bool) // ok is false once q is garbage collected
-	created time.Time
+	resolve   func() (q queue, ok bool) // ok is false once q is garbage collected
+	watchedAt time.Time                 // exported as the creation time of its counters
 }
 
 // A queue is a Queue, FIFO or DeltaFIFO of any element type.
@@ -62,7 +62,7 @@ func (c *collector) add(name string, w watchedQueue) error {
 	defer c.mu.Unlock()
 
 	if previous, ok := c.queues[name]; ok {
-		if q, ok := previous.get(); ok && !q.ShuttingDown() {
+		if q, ok := previous.resolve(); ok && !q.ShuttingDown() {
 			return fmt.Errorf("typedqueue: queue name %q is already in use", name)
 		}
 		c.removeLocked(name)
@@ -79,8 +79,8 @@ func (c *collector) removeLocked(name string) {
 
 // Describe implements [prometheus.Collector].
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, s := range samples(typedqueue.Stats{}) {
-		ch <- s.desc()
+	for _, m := range statsMetrics {
+		ch <- m.desc
 	}
 	c.queueDuration.Describe(ch)
 	c.workDuration.Describe(ch)
@@ -93,13 +93,14 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	defer c.mu.Unlock()
 
 	for name, w := range c.queues {
-		q, ok := w.get()
+		q, ok := w.resolve()
 		if !ok {
 			c.removeLocked(name)
 			continue
 		}
-		for _, s := range samples(q.Stats()) {
-			ch <- s.metric(name, w.created)
+		stats := q.Stats()
+		for _, m := range statsMetrics {
+			ch <- m.sample(stats, name, w.watchedAt)
 		}
 	}
 	c.queueDuration.Collect(ch)

@@ -11,80 +11,92 @@ import (
 // nameLabel is the label that holds the name of the queue.
 const nameLabel = "name"
 
-// A sample is the current value of one of a queue's gauges or counters.
-type sample struct {
-	name      string
-	help      string
+// A statsMetric defines a gauge or counter that is read from a queue's Stats.
+type statsMetric struct {
+	desc      *prometheus.Desc
 	valueType prometheus.ValueType
-	value     float64
+	value     func(typedqueue.Stats) float64
 }
 
-// samples converts s to gauges and counters.
-func samples(s typedqueue.Stats) []sample {
-	paused := 0
-	if s.Paused {
-		paused = 1
-	}
+// statsMetrics has a metric for each field of Stats.
+var statsMetrics = []statsMetric{
+	gauge("workqueue_depth",
+		"Items waiting for a worker.",
+		func(s typedqueue.Stats) float64 { return float64(s.Ready) }),
+	gauge("workqueue_processing",
+		"Items with an attempt in flight.",
+		func(s typedqueue.Stats) float64 { return float64(s.Processing) }),
+	gauge("workqueue_scheduled",
+		"Pending AddAfter and RequeueAfter additions.",
+		func(s typedqueue.Stats) float64 { return float64(s.Scheduled) }),
+	gauge("workqueue_delayed",
+		"Items held back by backoff, RetryAfter, Debounce or MinInterval.",
+		func(s typedqueue.Stats) float64 { return float64(s.Delayed) }),
+	gauge("workqueue_failing",
+		"Items with a nonzero failure count.",
+		func(s typedqueue.Stats) float64 { return float64(s.Failing) }),
+	gauge("workqueue_paused",
+		"1 if delivery is suspended, 0 otherwise.",
+		func(s typedqueue.Stats) float64 {
+			if s.Paused {
+				return 1
+			}
+			return 0
+		}),
+	gauge("workqueue_longest_running_processor_seconds",
+		"Age of the oldest attempt in flight.",
+		func(s typedqueue.Stats) float64 { return s.LongestProcessing.Seconds() }),
+	gauge("workqueue_unfinished_work_seconds",
+		"Sum of the ages of the attempts in flight.",
+		func(s typedqueue.Stats) float64 { return s.UnfinishedWork.Seconds() }),
 
-	return []sample{
-		gauge("workqueue_depth", s.Ready,
-			"Items waiting for a worker."),
-		gauge("workqueue_processing", s.Processing,
-			"Items with an attempt in flight."),
-		gauge("workqueue_scheduled", s.Scheduled,
-			"Pending AddAfter and RequeueAfter additions."),
-		gauge("workqueue_delayed", s.Delayed,
-			"Items held back by backoff, RetryAfter, Debounce or MinInterval."),
-		gauge("workqueue_failing", s.Failing,
-			"Items with a nonzero failure count."),
-		gauge("workqueue_paused", paused,
-			"1 if delivery is suspended, 0 otherwise."),
-		gauge("workqueue_longest_running_processor_seconds", s.LongestProcessing.Seconds(),
-			"Age of the oldest attempt in flight."),
-		gauge("workqueue_unfinished_work_seconds", s.UnfinishedWork.Seconds(),
-			"Sum of the ages of the attempts in flight."),
-
-		counter("workqueue_adds_total", s.Adds,
-			"Additions, including retries, that were not deduplicated or rejected."),
-		counter("workqueue_deduplicated_total", s.Deduplicated,
-			"Additions that caused no further attempt."),
-		counter("workqueue_rejected_total", s.Rejected,
-			"Additions that a shutdown prevented."),
-		counter("workqueue_completed_total", s.Completed,
-			"Attempts that have ended, whatever their result."),
-		counter("workqueue_succeeded_total", s.Succeeded,
-			"Attempts that a Runner or Pop saw succeed."),
-		counter("workqueue_retries_total", s.Retries,
-			"Failures that led to a retry."),
-		counter("workqueue_postponed_total", s.Postponed,
-			"Attempts that returned RetryAfter."),
-		counter("workqueue_discarded_total", s.Discarded,
-			"Failures that were Terminal or reached MaxAttempts."),
-		counter("workqueue_unmatched_dones_total", s.UnmatchedDones,
-			"Calls to Done that had no matching Get."),
-	}
+	counter("workqueue_adds_total",
+		"Additions, including retries, that were not deduplicated or rejected.",
+		func(s typedqueue.Stats) float64 { return float64(s.Adds) }),
+	counter("workqueue_deduplicated_total",
+		"Additions that caused no further attempt.",
+		func(s typedqueue.Stats) float64 { return float64(s.Deduplicated) }),
+	counter("workqueue_rejected_total",
+		"Additions that a shutdown prevented.",
+		func(s typedqueue.Stats) float64 { return float64(s.Rejected) }),
+	counter("workqueue_completed_total",
+		"Attempts that have ended, whatever their result.",
+		func(s typedqueue.Stats) float64 { return float64(s.Completed) }),
+	counter("workqueue_succeeded_total",
+		"Attempts that a Runner or Pop saw succeed.",
+		func(s typedqueue.Stats) float64 { return float64(s.Succeeded) }),
+	counter("workqueue_retries_total",
+		"Failures that led to a retry.",
+		func(s typedqueue.Stats) float64 { return float64(s.Retries) }),
+	counter("workqueue_postponed_total",
+		"Attempts that returned RetryAfter.",
+		func(s typedqueue.Stats) float64 { return float64(s.Postponed) }),
+	counter("workqueue_discarded_total",
+		"Failures that were Terminal or reached MaxAttempts.",
+		func(s typedqueue.Stats) float64 { return float64(s.Discarded) }),
+	counter("workqueue_unmatched_dones_total",
+		"Calls to Done that had no matching Get.",
+		func(s typedqueue.Stats) float64 { return float64(s.UnmatchedDones) }),
 }
 
-func gauge[N int | float64](name string, value N, help string) sample {
-	return sample{name: name, help: help, valueType: prometheus.GaugeValue, value: float64(value)}
+func gauge(name, help string, value func(typedqueue.Stats) float64) statsMetric {
+	desc := prometheus.NewDesc(name, help, []string{nameLabel}, nil)
+	return statsMetric{desc: desc, valueType: prometheus.GaugeValue, value: value}
 }
 
-func counter(name string, value uint64, help string) sample {
-	return sample{name: name, help: help, valueType: prometheus.CounterValue, value: float64(value)}
+func counter(name, help string, value func(typedqueue.Stats) float64) statsMetric {
+	desc := prometheus.NewDesc(name, help, []string{nameLabel}, nil)
+	return statsMetric{desc: desc, valueType: prometheus.CounterValue, value: value}
 }
 
-func (s sample) desc() *prometheus.Desc {
-	return prometheus.NewDesc(s.name, s.help, []string{nameLabel}, nil)
-}
-
-// metric returns s as a metric of the named queue. A counter also carries the
-// time at which it was created.
-func (s sample) metric(queueName string, created time.Time) prometheus.Metric {
-	if s.valueType == prometheus.CounterValue {
+// sample returns the value of m in s, labeled with the name of the queue. A
+// counter also carries the time at which it was created.
+func (m statsMetric) sample(s typedqueue.Stats, queueName string, created time.Time) prometheus.Metric {
+	if m.valueType == prometheus.CounterValue {
 		return prometheus.MustNewConstMetricWithCreatedTimestamp(
-			s.desc(), s.valueType, s.value, created, queueName)
+			m.desc, m.valueType, m.value(s), created, queueName)
 	}
-	return prometheus.MustNewConstMetric(s.desc(), s.valueType, s.value, queueName)
+	return prometheus.MustNewConstMetric(m.desc, m.valueType, m.value(s), queueName)
 }
 
 // newDurationHistogram returns a histogram with both classic and native
@@ -94,7 +106,7 @@ func newDurationHistogram(name, help string) *prometheus.HistogramVec {
 	opts := prometheus.HistogramOpts{
 		Name:    name,
 		Help:    help,
-		Buckets: prometheus.ExponentialBuckets(10e-9, 10, 12), // 10 ns to 1,000 s
+		Buckets: prometheus.ExponentialBuckets(1e-8, 10, 12), // 10 ns to 1,000 s
 
 		NativeHistogramBucketFactor:     1.1,
 		NativeHistogramMaxBucketNumber:  100,

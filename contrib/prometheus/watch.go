@@ -4,8 +4,10 @@
 //	var q typedqueue.RateLimitingQueue[string]
 //	err := queueprom.Watch(prometheus.DefaultRegisterer, "orders", &q.Queue)
 //
-// Metrics that client-go also has keep their names, such as workqueue_depth, so
-// existing dashboards and alerts continue to work. The README lists them all.
+// Metrics that client-go also has keep their names, such as workqueue_depth. Two
+// of them count less than client-go's: the depth excludes items that were added
+// again while processing, and the retries exclude calls to AddAfter. The README
+// lists all the metrics.
 //
 // # Sharing a registry with Kubernetes
 //
@@ -47,28 +49,31 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 	if err != nil {
 		return err
 	}
-	q.OnGet = observing(c.queueDuration.WithLabelValues(name), q.OnGet)
-	q.OnDone = observing(c.workDuration.WithLabelValues(name), q.OnDone)
+	q.OnGet = withObserver(c.queueDuration.WithLabelValues(name), q.OnGet)
+	q.OnDone = withObserver(c.workDuration.WithLabelValues(name), q.OnDone)
 	return nil
 }
 
 // WatchFIFO is like [Watch] for a [*typedqueue.FIFO] or [*typedqueue.DeltaFIFO],
 // which may already be in use. These queues do not measure time, so they have
 // no histograms and report the age of their attempts as zero.
-func WatchFIFO[Q any, P queuePointer[Q]](registry prometheus.Registerer, name string, q P) error {
+func WatchFIFO[Q any, P QueuePointer[Q]](registry prometheus.Registerer, name string, q P) error {
 	_, err := register(registry, name, q)
 	return err
 }
 
-// A queuePointer is a queue whose type is *Q. A weak reference cannot be made
-// from an interface value, only from a pointer of known type.
-type queuePointer[Q any] interface {
+// QueuePointer is the constraint on the queue passed to [WatchFIFO]. Pointers to
+// [typedqueue.FIFO] and [typedqueue.DeltaFIFO] satisfy it, and so can an adapter
+// for another kind of queue. Q is the type pointed to, which is needed to make a
+// weak pointer. It is inferred.
+type QueuePointer[Q any] interface {
 	*Q
-	queue
+	Stats() typedqueue.Stats
+	ShuttingDown() bool
 }
 
 // register adds q to the collector of registry and returns that collector.
-func register[Q any, P queuePointer[Q]](
+func register[Q any, P QueuePointer[Q]](
 	registry prometheus.Registerer, name string, q P,
 ) (*collector, error) {
 	if registry == nil {
@@ -87,19 +92,19 @@ func register[Q any, P queuePointer[Q]](
 	}
 
 	ref := weak.Make((*Q)(q))
-	get := func() (queue, bool) {
+	resolve := func() (queue, bool) {
 		q := P(ref.Value())
 		return q, q != nil
 	}
-	if err := c.add(name, watchedQueue{get: get, created: time.Now()}); err != nil {
+	if err := c.add(name, watchedQueue{resolve: resolve, watchedAt: time.Now()}); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// observing returns a callback that records its duration in o and then calls
-// next, if next is non-nil.
-func observing[T any](o prometheus.Observer, next func(T, time.Duration)) func(T, time.Duration) {
+// withObserver returns an OnGet or OnDone callback that passes its duration
+// argument to o and then calls next, if next is non-nil.
+func withObserver[T any](o prometheus.Observer, next func(T, time.Duration)) func(T, time.Duration) {
 	return func(item T, d time.Duration) {
 		o.Observe(d.Seconds())
 		if next != nil {
