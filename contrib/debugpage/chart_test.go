@@ -75,12 +75,12 @@ func TestDrawDistinguishesZeroFromMissingData(t *testing.T) {
 }
 
 func TestRateChartsShareOneScale(t *testing.T) {
-	q := queue{observation: *newObservation(
+	qr := queueReport{observation: *newObservation(
 		sampleAt(1, typedqueue.Stats{}),
 		sampleAt(3, typedqueue.Stats{Adds: 40, Completed: 20}),
 	)}
 	charts := make(map[string]chart)
-	for _, f := range q.Figures() {
+	for _, f := range qr.Figures() {
 		charts[f.Name] = f.Chart
 	}
 

@@ -14,13 +14,13 @@
 // Items and errors are formatted with package fmt, with no lock held. Their
 // String and Error methods should be fast, and must be safe for concurrent use.
 // A pointer that has no such method is shown as an address. Text is truncated to
-// 256 bytes, and unprintable characters are escaped.
+// 256 bytes. In HTML, unprintable characters are shown as Go escape sequences.
 //
 // # Query parameters
 //
 //	queue=NAME    show one queue in detail instead of the overview
 //	name=TEXT     show only the queues whose names contain TEXT
-//	key=TEXT      show only the items that contain TEXT
+//	key=TEXT      show only the items whose keys (their text) contain TEXT
 //	limit=N       list up to N rows, from 1 to 1000; the default is 10 for
 //	              stuck, failing and postponed items, and 100 for other lists
 //	refresh=off   do not refresh automatically
@@ -32,7 +32,7 @@
 // object has these fields, or only "error" if the queue does not exist:
 //
 //	title, at           Page.Title, and the current time in RFC 3339 format
-//	stuckAfterSeconds   Page.Stuck
+//	stuckAfterSeconds   Page.StuckAfter
 //	paused              list of paused queues
 //	stalled             list of queues whose ready items no worker is taking
 //	stuck               list of stuck items, oldest first
@@ -42,8 +42,8 @@
 //
 // A list has:
 //
-//	total      the number of elements before filtering
-//	matching   the number of elements that match the filter
+//	total      the number of elements, including the unlisted ones
+//	matching   the number of identified elements that match the filter
 //	items      the first of the matching elements, up to the limit
 //	unlisted   the number of elements that a queue counts but cannot identify
 //
@@ -52,24 +52,28 @@
 // completed, succeeded, retries, postponed, discarded, unmatchedDones). Each
 // counter is an object with the fields total and perSecond. A queue also has:
 //
-//	name, shutDown      its name, and whether it has been shut down
-//	stalled             whether it is in the list of stalled queues
-//	stuck               whether an item is stuck; null if unknown
-//	postponing          whether attempts are returning RetryAfter
-//	oldestSeconds       Stats.LongestProcessing
-//	unfinishedSeconds   Stats.UnfinishedWork
-//	rateSeconds         the period that perSecond covers, up to a minute
-//	keys                with queue= or key=, three lists of items: processing,
-//	                    ready and waiting (scheduled or delayed)
+//	name, shutDown             its name, and whether it has been shut down
+//	stalled                    whether no worker is taking its ready items
+//	stuck                      whether an item is stuck
+//	postponing                 whether attempts are returning RetryAfter
+//	longestProcessingSeconds   Stats.LongestProcessing, unless zero or unknown
+//	unfinishedWorkSeconds      Stats.UnfinishedWork, unless zero or unknown
+//	ratePeriodSeconds          the period that perSecond covers, up to a minute
+//	contents                   with queue= or key=, three lists of items:
+//	                           processing, ready and waiting
+//
+// The fields stalled, stuck and postponing are null if the samples taken so far
+// are inconclusive. See [Page.Record].
 //
 // An item has:
 //
 //	queue               the name of its queue
 //	key, keyBytes       its text and, if that was truncated, its full length
-//	state               "ready", "processing", "waiting" or "idle"
+//	state               "ready", "processing", "waiting" (scheduled or delayed)
+//	                    or "idle" (it has failed, and no attempt is pending)
 //	position            its position in the list of ready items, from 1
-//	forSeconds, stuck   the age of its attempt, and whether that is too long
-//	inSeconds           the time until it becomes ready
+//	ageSeconds, stuck   the age of its attempt, and whether that is too long
+//	dueInSeconds        the time until it becomes ready
 //	failures, error     its consecutive failures, and the first line of the
 //	                    latest error
 //

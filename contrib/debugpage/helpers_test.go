@@ -136,14 +136,14 @@ type (
 		Items                     []E
 	}
 	queue struct {
-		Name  string
-		Stuck *bool
-		Keys  struct{ Processing, Ready, Waiting list[item] }
+		Name           string
+		Stalled, Stuck *bool
+		Contents       struct{ Processing, Ready, Waiting list[item] }
 	}
 	item struct {
 		Queue, Key, State, Error string
 		Position, Failures       int
-		ForSeconds, InSeconds    float64
+		AgeSeconds, DueInSeconds float64
 	}
 )
 

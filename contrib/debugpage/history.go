@@ -2,7 +2,6 @@ package debugpage
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,12 +13,13 @@ const (
 	minSampleInterval = sampleInterval / 2 // bounds memory under frequent requests
 	retention         = 5 * time.Minute    // how long samples are kept
 	rateWindow        = time.Minute        // the period that rates are averaged over
-	stallThreshold    = time.Minute        // how long ready items may go without a worker
+	stalledAfter      = time.Minute        // how long ready items may go without a worker
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
-// the charts and rates. Without Record, queues are sampled only when the page is
-// requested.
+// the charts and rates, and show whether a queue is stalled or keeps postponing
+// items. Without Record, queues are sampled only when the page is requested, so
+// it can take a minute from the first request to detect those problems.
 func (p *Page) Record(ctx context.Context) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
@@ -64,7 +64,7 @@ func (h *history) add(s sample) []sample {
 // An observation is the current state of a queue together with its history.
 type observation struct {
 	name    string
-	source  source
+	queue   queueAdapter
 	current sample
 	samples []sample // read-only; does not always include current
 }
@@ -73,68 +73,36 @@ type observation struct {
 // queue may be locked for a long time.
 func (p *Page) observe() []observation {
 	var observations []observation
-	for _, reg := range p.registrations() {
-		q := reg.source()
+	for _, watched := range p.watchedQueues() {
+		q := watched.adapter()
 		if q == nil {
 			continue
 		}
 		current := sample{Stats: q.Stats(), at: time.Now()}
 		observations = append(observations, observation{
-			name:    reg.name,
-			source:  q,
+			name:    watched.name,
+			queue:   q,
 			current: current,
-			samples: reg.history.add(current),
+			samples: watched.history.add(current),
 		})
 	}
 	return observations
+}
+
+// age returns how long before the current sample s was taken.
+func (o *observation) age(s sample) time.Duration {
+	return o.current.at.Sub(s.at)
 }
 
 // baseline returns the oldest Stats within rateWindow, and their age. It returns
 // zero values if there is no such sample before the current one.
 func (o *observation) baseline() (typedqueue.Stats, time.Duration) {
 	for _, s := range o.samples {
-		if age := o.current.at.Sub(s.at); age > 0 && age <= rateWindow {
+		if age := o.age(s); age > 0 && age <= rateWindow {
 			return s.Stats, age
 		}
 	}
 	return typedqueue.Stats{}, 0
-}
-
-// canDetectStuck reports whether a stuck item would be noticed. That is so if
-// the queue reports the age of its attempts, which a FIFO does not, or if it was
-// idle so recently that no attempt can be stuck yet.
-func (o *observation) canDetectStuck(stuckAfter time.Duration) bool {
-	if o.current.Processing == 0 || o.current.LongestProcessing > 0 {
-		return true
-	}
-	for _, s := range o.samples {
-		recentlyIdle := s.Processing == 0 && o.current.at.Sub(s.at) < stuckAfter
-		if recentlyIdle || s.LongestProcessing > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// stalled reports whether items have been ready for stallThreshold without any
-// attempt being made, as happens when the workers have exited.
-func (o *observation) stalled() bool {
-	unattended := func(s sample) bool {
-		noAttempts := s.Processing == 0 && s.Completed == o.current.Completed
-		return noAttempts && s.Ready > 0 && !s.Paused
-	}
-	if !unattended(o.current) {
-		return false
-	}
-
-	since := o.current.at
-	for _, s := range slices.Backward(o.samples) {
-		if !unattended(s) {
-			break
-		}
-		since = s.at
-	}
-	return o.current.at.Sub(since) >= stallThreshold
 }
 
 // rate returns the increase of a counter per second.

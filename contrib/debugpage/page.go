@@ -11,6 +11,18 @@ import (
 	"example.com/typedqueue"
 )
 
+// A request turns each queue into a response in these steps:
+//
+//	watchedQueue  page.go     a weak reference to the queue, and its history
+//	queueAdapter  adapter.go  the queue itself, with its item type erased
+//	observation   history.go  its current Stats and its recent samples
+//	queueReport   report.go   its rates and its problems
+//	report        report.go   all selected queues; the JSON response
+//	pageView      view.go     the report as page.html displays it
+//
+// Items are read only if they may be shown. The adapter then copies them into
+// a snapshot, and list.go filters and formats them as itemReports.
+
 // A Page is an HTTP handler that shows the queues registered with [Watch] and
 // [WatchFIFO]. It does not keep them alive: a queue that is garbage collected
 // disappears from the page.
@@ -21,9 +33,9 @@ type Page struct {
 	// Title is the heading of the page. If empty, "Queues" is used.
 	Title string
 
-	// Stuck is how long an attempt may run before its item is reported as
+	// StuckAfter is how long an attempt may run before its item is reported as
 	// stuck. Zero or less means one minute.
-	Stuck time.Duration
+	StuckAfter time.Duration
 
 	// Hosts lists the names and IP addresses, without ports, that are accepted
 	// in a request's Host header. "localhost" and loopback addresses are always
@@ -32,41 +44,49 @@ type Page struct {
 	Hosts []string
 
 	mu     sync.Mutex
-	queues map[string]*registration // by name
+	queues map[string]*watchedQueue // by name
 }
 
-// A registration is a Page's record of one queue.
-type registration struct {
+// A watchedQueue is a Page's record of one queue.
+type watchedQueue struct {
 	name    string
-	source  func() source // returns nil once the queue is garbage collected
+	adapter func() queueAdapter // returns nil once the queue is garbage collected
 	history history
 }
 
 // Watch adds q to p under the given name. For a DelayingQueue or a
-// RateLimitingQueue, pass the address of its embedded Queue. Watch sets
-// q.TrackTime, so it must be called before q is first used.
+// RateLimitingQueue, pass the address of its embedded Queue.
+//
+// Unless q already tracks time, through TrackTime, OnGet or OnDone, Watch sets
+// q.TrackTime and must be called before q is first used.
 //
 // Watch returns an error if name is empty, is longer than 256 bytes, or is in
 // use. A name can be reused once its queue has been shut down, removed or
 // garbage collected. Watch panics if q is nil.
 func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
-	adapt := func(q *typedqueue.Queue[T]) source { return queueSource[T]{Queue: q} }
-	if err := p.register(name, weakSource(q, adapt)); err != nil {
+	adapt := func(q *typedqueue.Queue[T]) queueAdapter { return workQueueAdapter[T]{Queue: q} }
+	if err := p.register(name, weakAdapter(q, adapt)); err != nil {
 		return err
 	}
 
 	// A queue that already tracks time may be in use, so avoid a racy write.
-	if !q.TrackTime {
+	if !q.TrackTime && q.OnGet == nil && q.OnDone == nil {
 		q.TrackTime = true
 	}
 	return nil
 }
 
-// FIFO is a constraint satisfied by pointers to [typedqueue.FIFO] and
-// [typedqueue.DeltaFIFO]. K is the key type, and Q is the type pointed to.
-type FIFO[K comparable, Q any] interface {
+// QueuePointer is the constraint on the queue passed to [WatchFIFO]. Pointers to
+// [typedqueue.FIFO] and [typedqueue.DeltaFIFO] satisfy it, and so can an adapter
+// for another kind of queue. K is the key type. Q is the type pointed to, which
+// is needed to make a weak pointer. Both are inferred.
+type QueuePointer[K comparable, Q any] interface {
 	*Q
+
+	// Keys returns the pending keys, those that are ready first, or nil if the
+	// queue cannot identify them.
 	Keys() []K
+
 	Stats() typedqueue.Stats
 	ShuttingDown() bool
 }
@@ -74,9 +94,9 @@ type FIFO[K comparable, Q any] interface {
 // WatchFIFO is like [Watch] for a FIFO or DeltaFIFO, and may be called at any
 // time. The page lists the pending keys, but only counts those that are
 // processing, failing or postponed.
-func WatchFIFO[K comparable, Q any, P FIFO[K, Q]](p *Page, name string, q P) error {
-	adapt := func(q *Q) source { return fifoSource[K]{monitored: P(q), keys: P(q).Keys} }
-	return p.register(name, weakSource((*Q)(q), adapt))
+func WatchFIFO[K comparable, Q any, P QueuePointer[K, Q]](p *Page, name string, q P) error {
+	adapt := func(q *Q) queueAdapter { return fifoAdapter[K]{fifo: P(q)} }
+	return p.register(name, weakAdapter((*Q)(q), adapt))
 }
 
 // Remove removes the named queue from the page, if it is present. The queue
@@ -87,15 +107,15 @@ func (p *Page) Remove(name string) {
 	delete(p.queues, name)
 }
 
-// weakSource returns a function that returns adapt(q), or nil once q has been
+// weakAdapter returns a function that returns adapt(q), or nil once q has been
 // garbage collected.
-func weakSource[Q any](q *Q, adapt func(*Q) source) func() source {
+func weakAdapter[Q any](q *Q, adapt func(*Q) queueAdapter) func() queueAdapter {
 	if q == nil {
 		panic("typedqueue: nil queue")
 	}
 
 	ref := weak.Make(q)
-	return func() source {
+	return func() queueAdapter {
 		if q := ref.Value(); q != nil {
 			return adapt(q)
 		}
@@ -103,7 +123,7 @@ func weakSource[Q any](q *Q, adapt func(*Q) source) func() source {
 	}
 }
 
-func (p *Page) register(name string, src func() source) error {
+func (p *Page) register(name string, adapter func() queueAdapter) error {
 	if name == "" || len(name) > maxTextBytes {
 		return fmt.Errorf("typedqueue: queue name has %d bytes, want 1 to %d", len(name), maxTextBytes)
 	}
@@ -112,38 +132,38 @@ func (p *Page) register(name string, src func() source) error {
 	defer p.mu.Unlock()
 
 	if previous, ok := p.queues[name]; ok {
-		if q := previous.source(); q != nil && !q.ShuttingDown() {
+		if q := previous.adapter(); q != nil && !q.ShuttingDown() {
 			return fmt.Errorf("typedqueue: queue name %q is already in use", name)
 		}
 	}
 	if p.queues == nil {
-		p.queues = make(map[string]*registration)
+		p.queues = make(map[string]*watchedQueue)
 	}
-	p.queues[name] = &registration{name: name, source: src}
+	p.queues[name] = &watchedQueue{name: name, adapter: adapter}
 	return nil
 }
 
-// registrations returns the registered queues, sorted by name. It removes those
+// watchedQueues returns the registered queues, sorted by name. It removes those
 // that have been garbage collected.
-func (p *Page) registrations() []*registration {
+func (p *Page) watchedQueues() []*watchedQueue {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	var regs []*registration
-	for name, reg := range p.queues {
-		if reg.source() == nil {
+	var queues []*watchedQueue
+	for name, watched := range p.queues {
+		if watched.adapter() == nil {
 			delete(p.queues, name)
 			continue
 		}
-		regs = append(regs, reg)
+		queues = append(queues, watched)
 	}
-	slices.SortFunc(regs, func(a, b *registration) int { return cmp.Compare(a.name, b.name) })
-	return regs
+	slices.SortFunc(queues, func(a, b *watchedQueue) int { return cmp.Compare(a.name, b.name) })
+	return queues
 }
 
 func (p *Page) stuckAfter() time.Duration {
-	if p.Stuck <= 0 {
+	if p.StuckAfter <= 0 {
 		return time.Minute
 	}
-	return p.Stuck
+	return p.StuckAfter
 }

@@ -62,6 +62,18 @@ func TestWatchCannotTimeEarlierAttempts(t *testing.T) {
 	})
 }
 
+// Such a queue may already be in use, so a write would be a data race.
+func TestWatchDoesNotModifyQueueWithCallbacks(t *testing.T) {
+	callback := func(int, time.Duration) {}
+	for name, q := range map[string]*typedqueue.Queue[int]{
+		"OnGet":  {OnGet: callback},
+		"OnDone": {OnDone: callback},
+	} {
+		must(t, debugpage.Watch(new(debugpage.Page), name, q))
+		checkEqual(t, "TrackTime with "+name, q.TrackTime, false)
+	}
+}
+
 func TestWatchFIFOAcceptsDeltaFIFO(t *testing.T) {
 	q := typedqueue.NewDeltaFIFO(func(n int) int { return n })
 	defer q.ShutDown()
@@ -69,7 +81,7 @@ func TestWatchFIFOAcceptsDeltaFIFO(t *testing.T) {
 
 	p := new(debugpage.Page)
 	must(t, debugpage.WatchFIFO(p, "q", q))
-	ready := getReport(t, p, "queue=q").Queues.Items[0].Keys.Ready
+	ready := getReport(t, p, "queue=q").Queues.Items[0].Contents.Ready
 	checkEqual(t, "ready keys", keys(ready), []string{"7"})
 }
 
@@ -132,7 +144,7 @@ func TestItemsAreFormattedWithoutLocks(t *testing.T) {
 }
 
 func TestPageIsSafeForConcurrentUse(t *testing.T) {
-	p := &debugpage.Page{Stuck: time.Microsecond}
+	p := &debugpage.Page{StuckAfter: time.Microsecond}
 	q := newQueue[string](t, p, "q")
 	start(t, p.Record)
 	startRunner(t, q, func(context.Context, string) error { return errors.New("failed") })

@@ -10,83 +10,84 @@ import (
 // A report is the data behind a response, in either HTML or JSON. The package
 // documentation describes its fields and those of the types it contains.
 type report struct {
-	Title      string       `json:"title"`
-	At         time.Time    `json:"at"`
-	StuckAfter duration     `json:"stuckAfterSeconds"`
-	Paused     list[*queue] `json:"paused"`
-	Stalled    list[*queue] `json:"stalled"`
-	Stuck      list[item]   `json:"stuck"`
-	Failing    list[item]   `json:"failing"`
-	Postponed  list[item]   `json:"postponed"`
-	Queues     list[*queue] `json:"queues"`
+	Title      string             `json:"title"`
+	At         time.Time          `json:"at"`
+	StuckAfter duration           `json:"stuckAfterSeconds"`
+	Paused     list[*queueReport] `json:"paused"`
+	Stalled    list[*queueReport] `json:"stalled"`
+	Stuck      list[itemReport]   `json:"stuck"`
+	Failing    list[itemReport]   `json:"failing"`
+	Postponed  list[itemReport]   `json:"postponed"`
+	Queues     list[*queueReport] `json:"queues"`
 
-	Query    query    `json:"-"`
-	selected []*queue // like Queues.Items, but not truncated
+	params   requestParams
+	selected []*queueReport // like Queues.Items, but not truncated
 }
 
-// A queue describes one queue in a report.
-type queue struct {
-	Name       string `json:"name"`
-	ShutDown   bool   `json:"shutDown"`
-	Paused     bool   `json:"paused"`
-	Stalled    bool   `json:"stalled"`
-	Stuck      *bool  `json:"stuck"` // nil if unknown
-	Postponing bool   `json:"postponing"`
+// A queueReport describes one queue in a report.
+type queueReport struct {
+	Name       string  `json:"name"`
+	ShutDown   bool    `json:"shutDown"`
+	Paused     bool    `json:"paused"`
+	Stalled    verdict `json:"stalled"`
+	Stuck      verdict `json:"stuck"`
+	Postponing verdict `json:"postponing"`
 
-	Oldest     duration `json:"oldestSeconds,omitempty"`
-	Unfinished duration `json:"unfinishedSeconds"`
-	Ready      int      `json:"ready"`
-	Processing int      `json:"processing"`
-	Scheduled  int      `json:"scheduled"`
-	Delayed    int      `json:"delayed"`
-	Failing    int      `json:"failing"`
+	LongestProcessing duration `json:"longestProcessingSeconds,omitempty"`
+	UnfinishedWork    duration `json:"unfinishedWorkSeconds,omitempty"`
 
-	Adds           counter  `json:"adds"`
-	Deduplicated   counter  `json:"deduplicated"`
-	Rejected       counter  `json:"rejected"`
-	Completed      counter  `json:"completed"`
-	Succeeded      counter  `json:"succeeded"`
-	Retries        counter  `json:"retries"`
-	Postponed      counter  `json:"postponed"`
-	Discarded      counter  `json:"discarded"`
-	UnmatchedDones counter  `json:"unmatchedDones"`
-	RatePeriod     duration `json:"rateSeconds"`
+	Ready      int `json:"ready"`
+	Processing int `json:"processing"`
+	Scheduled  int `json:"scheduled"`
+	Delayed    int `json:"delayed"`
+	Failing    int `json:"failing"`
 
-	Contents *contents `json:"keys,omitempty"`
+	Adds           counterReport `json:"adds"`
+	Deduplicated   counterReport `json:"deduplicated"`
+	Rejected       counterReport `json:"rejected"`
+	Completed      counterReport `json:"completed"`
+	Succeeded      counterReport `json:"succeeded"`
+	Retries        counterReport `json:"retries"`
+	Postponed      counterReport `json:"postponed"`
+	Discarded      counterReport `json:"discarded"`
+	UnmatchedDones counterReport `json:"unmatchedDones"`
+	RatePeriod     duration      `json:"ratePeriodSeconds"`
+
+	Contents *contentsReport `json:"contents,omitempty"`
 
 	observation observation
 	snapshot    func() snapshot // expensive, so it is taken on demand and only once
 }
 
-// A counter is the value of a Stats counter and its recent rate.
-type counter struct {
+// A counterReport is the value of a Stats counter and its recent rate.
+type counterReport struct {
 	Total     uint64   `json:"total"`
 	PerSecond *float64 `json:"perSecond"` // nil until there are two samples
 }
 
-// contents lists a queue's items by state.
-type contents struct {
-	Processing list[item] `json:"processing"`
-	Ready      list[item] `json:"ready"`
-	Waiting    list[item] `json:"waiting"`
+// A contentsReport lists a queue's items by state.
+type contentsReport struct {
+	Processing list[itemReport] `json:"processing"`
+	Ready      list[itemReport] `json:"ready"`
+	Waiting    list[itemReport] `json:"waiting"`
 }
 
-// report samples the queues and describes those that params selects.
-func (p *Page) report(params query) *report {
+// buildReport samples the queues and describes those that params selects.
+func (p *Page) buildReport(params requestParams) *report {
 	observations := p.observe()
 
-	var selected, paused, stalled []*queue
+	var selected, paused, stalled []*queueReport
 	for _, o := range observations {
 		if !params.selects(o.name) {
 			continue
 		}
-		q := describe(o, p.stuckAfter())
-		selected = append(selected, q)
-		if q.Paused {
-			paused = append(paused, q)
+		qr := newQueueReport(o, p.stuckAfter())
+		selected = append(selected, qr)
+		if qr.Paused {
+			paused = append(paused, qr)
 		}
-		if q.Stalled {
-			stalled = append(stalled, q)
+		if qr.Stalled.Confirmed() {
+			stalled = append(stalled, qr)
 		}
 	}
 	slices.SortStableFunc(selected, mostUrgentFirst)
@@ -95,48 +96,52 @@ func (p *Page) report(params query) *report {
 	if params.Queue != "" {
 		maxQueues = len(selected) // several names can have the same escaped form
 	}
-	noItems := newList[item](params, nil, 0)
+	noItems := newList[itemReport](nil, 0)
 	r := &report{
 		Title:      cmp.Or(p.Title, "Queues"),
 		At:         time.Now().UTC(),
 		StuckAfter: duration(p.stuckAfter()),
-		Paused:     newList(params, paused, maxQueues),
-		Stalled:    newList(params, stalled, maxQueues),
+		Paused:     newList(paused, maxQueues),
+		Stalled:    newList(stalled, maxQueues),
 		Stuck:      noItems,
 		Failing:    noItems,
 		Postponed:  noItems,
-		Queues:     newList(params, selected, maxQueues),
-		Query:      params,
+		Queues:     newList(selected, maxQueues),
+		params:     params,
 		selected:   selected,
 	}
 	r.Queues.Total = len(observations)
 
 	r.listProblems()
-	if params.Queue != "" || params.Key != "" {
+	if params.Queue != "" || params.KeyFilter != "" {
 		r.listContents()
 	}
 	return r
 }
 
-// describe turns an observation into the description of a queue.
-func describe(o observation, stuckAfter time.Duration) *queue {
+// newQueueReport derives a queue's rates and problems from an observation.
+func newQueueReport(o observation, stuckAfter time.Duration) *queueReport {
 	now := o.current
 	before, period := o.baseline()
-	newCounter := func(from, to uint64) counter {
+	newCounter := func(from, to uint64) counterReport {
 		if period == 0 {
-			return counter{Total: to}
+			return counterReport{Total: to}
 		}
 		perSecond := rate(from, to, period)
-		return counter{Total: to, PerSecond: &perSecond}
+		return counterReport{Total: to, PerSecond: &perSecond}
 	}
 
-	q := &queue{
-		Name:     o.name,
-		ShutDown: o.source.ShuttingDown(),
-		Paused:   now.Paused,
+	qr := &queueReport{
+		Name:       o.name,
+		ShutDown:   o.queue.ShuttingDown(),
+		Paused:     now.Paused,
+		Stalled:    o.stalled(),
+		Stuck:      o.stuck(stuckAfter),
+		Postponing: o.recentlyPostponed(),
 
-		Oldest:     duration(now.LongestProcessing),
-		Unfinished: duration(now.UnfinishedWork),
+		LongestProcessing: duration(now.LongestProcessing),
+		UnfinishedWork:    duration(now.UnfinishedWork),
+
 		Ready:      now.Ready,
 		Processing: now.Processing,
 		Scheduled:  now.Scheduled,
@@ -155,36 +160,25 @@ func describe(o observation, stuckAfter time.Duration) *queue {
 		RatePeriod:     duration(period),
 
 		observation: o,
-		snapshot:    sync.OnceValue(func() snapshot { return o.source.snapshot(stuckAfter) }),
+		snapshot:    sync.OnceValue(func() snapshot { return o.queue.snapshot(stuckAfter) }),
 	}
 
-	q.Stalled = !q.ShutDown && o.stalled()
-	if o.canDetectStuck(stuckAfter) {
-		stuck := now.LongestProcessing >= stuckAfter
-		q.Stuck = &stuck
+	// The counter misses an item that was postponed before the baseline and is
+	// still delayed. A snapshot finds it.
+	if !qr.Postponing.Confirmed() && qr.hasPostponedItems() {
+		qr.Postponing = verdictYes
 	}
-
-	// A snapshot identifies a postponed item only while it is delayed. During
-	// its next attempt, the rising counter is the only evidence.
-	hasWork := now.Ready+now.Processing+now.Delayed > 0
-	recentlyPostponed := hasWork && now.Postponed > before.Postponed
-	q.Postponing = recentlyPostponed || q.hasPostponedItems()
-	return q
+	return qr
 }
 
 // hasPostponedItems reports whether RetryAfter is delaying any item. It avoids
 // taking a snapshot if the Stats rule that out.
-func (q *queue) hasPostponedItems() bool {
-	if q.Delayed == 0 || q.Postponed.Total == 0 {
+func (qr *queueReport) hasPostponedItems() bool {
+	if qr.Delayed == 0 || qr.Postponed.Total == 0 {
 		return false
 	}
-	postponed := q.snapshot().postponed
+	postponed := qr.snapshot().postponed
 	return postponed.len+postponed.unlisted > 0
-}
-
-// IsStuck reports whether the queue is known to have a stuck item.
-func (q *queue) IsStuck() bool {
-	return q.Stuck != nil && *q.Stuck
 }
 
 // A severity ranks the worst problem that a queue has.
@@ -197,42 +191,43 @@ const (
 	severityHalted
 )
 
-func (q *queue) severity() severity {
+func (qr *queueReport) severity() severity {
 	switch {
-	case q.Paused || q.Stalled:
+	case qr.Paused || qr.Stalled.Confirmed():
 		return severityHalted
-	case q.IsStuck():
+	case qr.Stuck.Confirmed():
 		return severityStuck
-	case q.Failing > 0 || q.Postponing:
+	case qr.Failing > 0 || qr.Postponing.Confirmed():
 		return severityRetrying
 	default:
 		return severityNone
 	}
 }
 
-func mostUrgentFirst(a, b *queue) int {
+func mostUrgentFirst(a, b *queueReport) int {
 	if a.severity() == severityStuck && b.severity() == severityStuck {
-		return cmp.Compare(b.Oldest, a.Oldest)
+		return cmp.Compare(b.LongestProcessing, a.LongestProcessing)
 	}
 	return cmp.Compare(b.severity(), a.severity())
 }
 
-func oldestFirst(a, b item) int       { return cmp.Compare(b.Age, a.Age) }
-func mostFailuresFirst(a, b item) int { return cmp.Compare(b.Failures, a.Failures) }
-func soonestFirst(a, b item) int      { return cmp.Compare(a.DueIn, b.DueIn) }
+func oldestFirst(a, b itemReport) int       { return cmp.Compare(b.Age, a.Age) }
+func mostFailuresFirst(a, b itemReport) int { return cmp.Compare(b.Failures, a.Failures) }
+func soonestFirst(a, b itemReport) int      { return cmp.Compare(a.DueIn, b.DueIn) }
 
 // listProblems collects the stuck, failing and postponed items of all selected
 // queues, including the queues beyond the limit.
 func (r *report) listProblems() {
-	limit := r.Query.problemLimit()
-	for _, q := range r.selected {
-		if !q.IsStuck() && q.Failing == 0 && !q.hasPostponedItems() {
+	filter := r.params.KeyFilter
+	limit := r.params.problemLimit()
+	for _, qr := range r.selected {
+		if !qr.Stuck.Confirmed() && qr.Failing == 0 && !qr.hasPostponedItems() {
 			continue
 		}
-		s := q.snapshot()
-		r.Stuck.merge(listItems(r.Query, q.Name, s.stuck, limit), limit, oldestFirst)
-		r.Failing.merge(listItems(r.Query, q.Name, s.failing, limit), limit, mostFailuresFirst)
-		r.Postponed.merge(listItems(r.Query, q.Name, s.postponed, limit), limit, soonestFirst)
+		s := qr.snapshot()
+		r.Stuck.merge(listItems(qr.Name, s.stuck, filter, limit), limit, oldestFirst)
+		r.Failing.merge(listItems(qr.Name, s.failing, filter, limit), limit, mostFailuresFirst)
+		r.Postponed.merge(listItems(qr.Name, s.postponed, filter, limit), limit, soonestFirst)
 	}
 }
 
@@ -240,25 +235,25 @@ func (r *report) listProblems() {
 // of the response, a search across queues yields at most maxLimit items in all.
 func (r *report) listContents() {
 	remaining := maxLimit
-	take := func(q *queue, items lazyItems) list[item] {
-		l := listItems(r.Query, q.Name, items, min(r.Query.listLimit(), remaining))
-		if r.Query.Queue == "" {
+	take := func(qr *queueReport, items lazyItems) list[itemReport] {
+		l := listItems(qr.Name, items, r.params.KeyFilter, min(r.params.listLimit(), remaining))
+		if r.params.Queue == "" {
 			remaining -= len(l.Items)
 		}
 		return l
 	}
 
-	for _, q := range r.Queues.Items {
-		s := q.snapshot()
-		q.Contents = &contents{
-			Processing: take(q, s.processing),
-			Ready:      take(q, s.ready),
-			Waiting:    take(q, s.waiting),
+	for _, qr := range r.Queues.Items {
+		s := qr.snapshot()
+		qr.Contents = &contentsReport{
+			Processing: take(qr, s.processing),
+			Ready:      take(qr, s.ready),
+			Waiting:    take(qr, s.waiting),
 		}
 	}
 }
 
-// NotFound reports whether the request names a queue that does not exist.
-func (r *report) NotFound() bool {
-	return r.Query.Queue != "" && len(r.selected) == 0
+// notFound reports whether the request names a queue that does not exist.
+func (r *report) notFound() bool {
+	return r.params.Queue != "" && len(r.selected) == 0
 }

@@ -40,8 +40,10 @@ func TestQueueWithoutWorkersIsStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
 		q := newQueue[int](t, p, "orders")
-		q.AddAll(1, 2)
 		start(t, p.Record)
+		time.Sleep(time.Second / 2)
+		q.AddAll(1, 2)
+		checkShows(t, get(t, p, ""), allClear)
 
 		time.Sleep(time.Minute - time.Second)
 		checkShows(t, get(t, p, ""), allClear)
@@ -56,13 +58,41 @@ func TestQueueWithoutWorkersIsStalled(t *testing.T) {
 	})
 }
 
+func TestStallIsNotRuledOutWithoutRecentSamples(t *testing.T) {
+	// The first sample is still in the history after two minutes, but has
+	// expired after an hour.
+	for _, gap := range []time.Duration{2 * time.Minute, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			p := new(debugpage.Page)
+			q := newQueue[int](t, p, "orders")
+			checkShows(t, get(t, p, ""), allClear)
+			q.Add(1)
+
+			time.Sleep(gap)
+			checkShows(t, get(t, p, ""), "Not enough history")
+			checkOmits(t, get(t, p, ""), allClear)
+			checkEqual(t, "stalled", getReport(t, p, "").Queues.Items[0].Stalled, nil)
+
+			time.Sleep(time.Minute)
+			checkShows(t, get(t, p, ""), "1 queue is stalled")
+			checkOmits(t, get(t, p, ""), "Not enough history")
+		})
+	}
+}
+
 func TestQueueWithoutKeysIsReportedFromStats(t *testing.T) {
 	p := new(debugpage.Page)
 	spy := &spyFIFO{stats: typedqueue.Stats{Ready: 5, Processing: 1, LongestProcessing: time.Hour}}
 	spy.watch(t, p, "q")
 
 	checkShows(t, get(t, p, ""), "Stuck 1", "q stuck")
-	checkShows(t, get(t, p, "queue=q"), "5 not listed")
+	checkShows(t, get(t, p, "queue=q"), "Ready 5 by priority", "5 not listed")
+	checkOmits(t, get(t, p, "queue=q"), "Showing")
+
+	for _, query := range []string{"queue=q", "key=x"} {
+		got := getReport(t, p, query).Queues.Items[0].Contents.Ready
+		checkEqual(t, "ready items for ?"+query, got, list[item]{Total: 5, Unlisted: 5, Items: []item{}})
+	}
 }
 
 func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
@@ -87,7 +117,7 @@ func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
 
 func TestStuckItemsAreListedOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &debugpage.Page{Stuck: time.Second}
+		p := &debugpage.Page{StuckAfter: time.Second}
 		newQueue[string](t, p, "idle")
 		x := newQueue[string](t, p, "x")
 		y := newQueue[string](t, p, "y")
@@ -132,8 +162,8 @@ func TestFailingItemsAreListedInEveryState(t *testing.T) {
 
 		time.Sleep(4 * time.Second) // attempts start after 0, 1 and 3 seconds
 		checkEqual(t, "failing items", getReport(t, p, "").Failing.Items, []item{
-			{Queue: "q", Key: "broken", Failures: 3, Error: "timeout…", State: "waiting", InSeconds: 3},
-			{Queue: "q", Key: "busy", Failures: 2, Error: "quota", State: "waiting", InSeconds: 59},
+			{Queue: "q", Key: "broken", Failures: 3, Error: "timeout…", State: "waiting", DueInSeconds: 3},
+			{Queue: "q", Key: "busy", Failures: 2, Error: "quota", State: "waiting", DueInSeconds: 59},
 			{Queue: "q", Key: "slow", Failures: 1, Error: "timeout…", State: "processing"},
 		})
 		checkEqual(t, "filtered items", keys(getReport(t, p, "key=bu").Failing), []string{"busy"})
@@ -180,6 +210,7 @@ func TestEndlessPostponementIsVisibleDuringAttempts(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			return typedqueue.RetryAfter(time.Second, nil)
 		})
+		get(t, p, "") // the baseline for the Postponed counter
 		q.Add("throttled")
 
 		for range 20 {
@@ -189,6 +220,24 @@ func TestEndlessPostponementIsVisibleDuringAttempts(t *testing.T) {
 			checkShows(t, page, "Postponed", "q postponing")
 			checkOmits(t, page, allClear)
 		}
+	})
+}
+
+func TestPastPostponementIsNotReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		spy := &spyFIFO{
+			stats: typedqueue.Stats{Processing: 1, LongestProcessing: time.Second, Postponed: 1},
+		}
+		spy.watch(t, p, "q")
+
+		// One sample does not show whether the counter is still rising.
+		page := get(t, p, "")
+		checkShows(t, page, "Not enough history")
+		checkOmits(t, page, "q postponing")
+
+		time.Sleep(time.Second)
+		checkShows(t, get(t, p, ""), allClear)
 	})
 }
 
@@ -206,7 +255,7 @@ func TestFIFORetriesAreCounted(t *testing.T) {
 			checkShows(t, get(t, p, ""), heading, "1 not listed")
 			checkOmits(t, get(t, p, ""), allClear)
 
-			lists := getReport(t, p, "queue=q").Queues.Items[0].Keys
+			lists := getReport(t, p, "queue=q").Queues.Items[0].Contents
 			checkEqual(t, "waiting keys", keys(lists.Waiting), []string{"a"})
 			checkEqual(t, "ready keys", keys(lists.Ready), []string{"b"})
 		})
@@ -223,6 +272,7 @@ func TestBusyFIFOMayBeStuck(t *testing.T) {
 		must(t, q.Pop(t.Context(), func(string, string, bool) error {
 			checkShows(t, get(t, p, ""), allClear)
 			checkShows(t, get(t, p, "queue=q"), "Processing 1", "1 not listed")
+			checkOmits(t, get(t, p, "format=json"), "unfinished")
 
 			time.Sleep(time.Minute)
 			checkShows(t, get(t, p, ""), "Stuck items may go unnoticed")
@@ -323,7 +373,7 @@ func TestItemsCanBeFiltered(t *testing.T) {
 	q.AddAll("apple", "banana", "apricot")
 	q.AddAfter("grape", time.Hour)
 
-	lists := getReport(t, p, "key=ap").Queues.Items[0].Keys
+	lists := getReport(t, p, "key=ap").Queues.Items[0].Contents
 	checkEqual(t, "waiting items", keys(lists.Waiting), []string{"grape"})
 	checkEqual(t, "ready items", lists.Ready.Items, []item{
 		{Queue: "q", Key: "apple", State: "ready", Position: 1},
@@ -362,7 +412,7 @@ func TestLimitAppliesToEachList(t *testing.T) {
 		"key=9&limit=1000": {Total: size, Matching: 309, Listed: 309},
 		"key=none":         {Total: size},
 	} {
-		lists := getReport(t, p, "queue=q&"+query).Queues.Items[0].Keys
+		lists := getReport(t, p, "queue=q&"+query).Queues.Items[0].Contents
 		for _, l := range []list[item]{lists.Processing, lists.Ready, lists.Waiting} {
 			got := counts{Total: l.Total, Matching: l.Matching, Listed: len(l.Items)}
 			checkEqual(t, "counts for ?"+query, got, want)
@@ -383,7 +433,7 @@ func TestSearchSharesLimitAmongQueues(t *testing.T) {
 
 	var listed []int
 	for _, q := range getReport(t, p, "key=item&limit=1000").Queues.Items {
-		listed = append(listed, len(q.Keys.Ready.Items))
+		listed = append(listed, len(q.Contents.Ready.Items))
 	}
 	checkEqual(t, "items per queue", listed, []int{600, 400, 0})
 	checkShows(t, get(t, p, "key=item&limit=1000"), "Showing 0 of 600.")

@@ -81,15 +81,15 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
 		return
 	}
-	params, err := parseQuery(r.URL.RawQuery)
+	params, err := parseParams(r.URL.RawQuery)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 
-	report := p.report(params)
+	report := p.buildReport(params)
 	status := http.StatusOK
-	if report.NotFound() {
+	if report.notFound() {
 		status = http.StatusNotFound
 	}
 	contentType, render := "text/html; charset=utf-8", renderHTML
@@ -119,13 +119,13 @@ func (p *Page) allowsHost(host string) bool {
 }
 
 func renderHTML(w io.Writer, r *report) error {
-	return pageTemplate.Execute(w, r)
+	return pageTemplate.Execute(w, newPageView(r))
 }
 
 func renderJSON(w io.Writer, r *report) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "\t")
-	if r.NotFound() {
+	if r.notFound() {
 		return enc.Encode(map[string]string{"error": "no such queue"})
 	}
 	return enc.Encode(r)

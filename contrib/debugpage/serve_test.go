@@ -23,7 +23,7 @@ var update = flag.Bool("update", false, "rewrite the golden file")
 
 func TestJSONFormatIsStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &debugpage.Page{Title: "Shop", Stuck: 5 * time.Second}
+		p := &debugpage.Page{Title: "Shop", StuckAfter: 5 * time.Second}
 		q := newQueue[string](t, p, "orders")
 		get(t, p, "") // the baseline for rates
 
@@ -210,7 +210,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 		"<!--", "\x00", "\x1b", "\u009b", "\u202e", "\u2028", "\xff",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := &debugpage.Page{Stuck: time.Millisecond}
+			p := &debugpage.Page{StuckAfter: time.Millisecond}
 			q := newQueue[string](t, p, text)
 			q.AddAll(text+"stuck", text+"failing")
 			q.Get()

@@ -32,7 +32,7 @@ func newQueue(t *testing.T, p *debugpage.Page, name string) *queue {
 // attempt counts as stuck.
 func openDebugPage(tab *tab, query string) *queue {
 	tab.t.Helper()
-	p := &debugpage.Page{Stuck: time.Nanosecond}
+	p := &debugpage.Page{StuckAfter: time.Nanosecond}
 	q := newQueue(tab.t, p, "orders")
 	tab.navigate(serve(tab.t, p) + "?" + query)
 	return q
@@ -197,7 +197,7 @@ func addQueueFilledWith(t *testing.T, p *debugpage.Page, text string) {
 
 func TestDebugPageWrapsLongText(t *testing.T) {
 	tab := newTab(t)
-	p := &debugpage.Page{Title: strings.Repeat("Title", 30), Stuck: time.Nanosecond}
+	p := &debugpage.Page{Title: strings.Repeat("Title", 30), StuckAfter: time.Nanosecond}
 	for _, text := range []string{"W", "界", "a-", "\x00"} {
 		addQueueFilledWith(t, p, strings.Repeat(text, 1000))
 	}
@@ -243,7 +243,7 @@ func TestDebugPageDisplaysHostileInputAsText(t *testing.T) {
 		displayed[text] = text
 	}
 
-	p := &debugpage.Page{Title: hostileMarkup[0], Stuck: time.Nanosecond}
+	p := &debugpage.Page{Title: hostileMarkup[0], StuckAfter: time.Nanosecond}
 	for text := range displayed {
 		addQueueFilledWith(t, p, text)
 	}

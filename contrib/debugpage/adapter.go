@@ -8,15 +8,10 @@ import (
 	"example.com/typedqueue"
 )
 
-// monitored is the part of the API that work queues and FIFOs share.
-type monitored interface {
+// A queueAdapter gives work queues and FIFOs of any item type one interface.
+type queueAdapter interface {
 	Stats() typedqueue.Stats
 	ShuttingDown() bool
-}
-
-// A source is a queue whose item type has been erased.
-type source interface {
-	monitored
 
 	// snapshot copies the queue's contents, which locks it for O(n) time.
 	snapshot(stuckAfter time.Duration) snapshot
@@ -29,6 +24,29 @@ type snapshot struct {
 	stuck, failing, postponed  lazyItems
 }
 
+// An itemState says where in its queue an item is.
+type itemState string
+
+const (
+	stateReady      itemState = "ready"
+	stateProcessing itemState = "processing"
+	stateWaiting    itemState = "waiting" // scheduled or delayed
+	stateIdle       itemState = "idle"    // has failed, and no attempt will follow
+)
+
+// An item is an item of a work queue, or a key of a FIFO, in a snapshot. Fields
+// that do not apply are zero.
+type item struct {
+	value    any
+	state    itemState
+	position int           // among the ready items, from 1
+	age      time.Duration // of the attempt in flight
+	stuck    bool
+	dueIn    time.Duration
+	failures int
+	err      error // from the latest attempt
+}
+
 // lazyItems is a sequence of items that are converted on demand, because a queue
 // may hold millions and the page shows only a few.
 type lazyItems struct {
@@ -37,12 +55,12 @@ type lazyItems struct {
 	unlisted int // further items, which the queue counts but cannot identify
 }
 
-// A queueSource adapts a work queue.
-type queueSource[T comparable] struct {
+// A workQueueAdapter adapts a work queue.
+type workQueueAdapter[T comparable] struct {
 	*typedqueue.Queue[T]
 }
 
-func (q queueSource[T]) snapshot(stuckAfter time.Duration) snapshot {
+func (q workQueueAdapter[T]) snapshot(stuckAfter time.Duration) snapshot {
 	s := q.Snapshot()
 
 	var stuck []typedqueue.ProcessingItem[T]
@@ -70,16 +88,23 @@ func (q queueSource[T]) snapshot(stuckAfter time.Duration) snapshot {
 	}
 }
 
-// A fifoSource adapts a FIFO or DeltaFIFO.
-type fifoSource[K comparable] struct {
-	monitored
-	keys func() []K
+// A fifo has the methods of [QueuePointer] which, being a constraint, cannot be
+// the type of a field.
+type fifo[K comparable] interface {
+	Keys() []K
+	Stats() typedqueue.Stats
+	ShuttingDown() bool
 }
 
-func (q fifoSource[K]) snapshot(stuckAfter time.Duration) snapshot {
+// A fifoAdapter adapts a FIFO or DeltaFIFO.
+type fifoAdapter[K comparable] struct {
+	fifo[K]
+}
+
+func (q fifoAdapter[K]) snapshot(stuckAfter time.Duration) snapshot {
 	// The ready keys come first. The queue may change between these two calls,
 	// so the split is approximate.
-	keys := q.keys()
+	keys := q.Keys()
 	stats := q.Stats()
 	numReady := min(stats.Ready, len(keys))
 	ready, waiting := keys[:numReady], keys[numReady:]
@@ -88,7 +113,7 @@ func (q fifoSource[K]) snapshot(stuckAfter time.Duration) snapshot {
 		processing: lazyItems{unlisted: stats.Processing},
 		ready:      readyItems(ready),
 		waiting: lazyItems{len: len(waiting), at: func(i int) item {
-			return item{value: waiting[i], State: stateWaiting}
+			return item{value: waiting[i], state: stateWaiting}
 		}},
 		failing: lazyItems{unlisted: stats.Failing},
 
@@ -106,7 +131,7 @@ func (q fifoSource[K]) snapshot(stuckAfter time.Duration) snapshot {
 
 func readyItems[T comparable](ready []T) lazyItems {
 	return lazyItems{len: len(ready), at: func(i int) item {
-		return item{value: ready[i], State: stateReady, Position: i + 1}
+		return item{value: ready[i], state: stateReady, position: i + 1}
 	}}
 }
 
@@ -117,9 +142,9 @@ func processingItems[T comparable](
 		p := items[i]
 		return item{
 			value: p.Item,
-			State: stateProcessing,
-			Age:   duration(p.Age),
-			Stuck: p.Age >= stuckAfter,
+			state: stateProcessing,
+			age:   p.Age,
+			stuck: p.Age >= stuckAfter,
 		}
 	}}
 }
@@ -166,8 +191,8 @@ func newItem[T comparable](w typedqueue.WaitingItem[T], state itemState) item {
 	return item{
 		value:    w.Item,
 		err:      w.Err,
-		State:    state,
-		DueIn:    duration(w.DueIn),
-		Failures: w.Failures,
+		state:    state,
+		dueIn:    w.DueIn,
+		failures: w.Failures,
 	}
 }
