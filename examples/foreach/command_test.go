@@ -16,6 +16,7 @@ import (
 )
 
 func TestOutputOfCommandsIsNotInterleaved(t *testing.T) {
+	t.Parallel()
 	want := []string{"a", "b", "c", "d"}
 	p := newProgram(t, want...)
 	p.start("-once", "-workers=4", ".", "sh", "-c", `for i in 1 2 3; do cat "$0"; sleep 0.05; done`)
@@ -28,8 +29,10 @@ func TestOutputOfCommandsIsNotInterleaved(t *testing.T) {
 }
 
 func TestLargeOutputIsIntactAndLeavesNoFiles(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 20 // several times what foreach keeps in memory
 	var content strings.Builder
-	for i := 0; content.Len() < 3*maxSpoolMemory; i++ {
+	for i := 0; content.Len() < size; i++ {
 		fmt.Fprintln(&content, i)
 	}
 	p := newProgram(t)
@@ -49,6 +52,7 @@ func TestLargeOutputIsIntactAndLeavesNoFiles(t *testing.T) {
 }
 
 func TestOutputThatCannotBeSpooledIsFailure(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.cmd.Env = append(p.cmd.Env, "TMPDIR="+p.scratchPath("missing"))
 	p.start("-once", "-workers=2", ".", "yes")
@@ -57,6 +61,7 @@ func TestOutputThatCannotBeSpooledIsFailure(t *testing.T) {
 }
 
 func TestSingleWorkerStreamsOutput(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.start("-once", "-workers=1", ".", "sh", "-c", "echo result; echo warning >&2; "+awaitRelease)
 	p.waitForOutput("result")
@@ -66,13 +71,14 @@ func TestSingleWorkerStreamsOutput(t *testing.T) {
 }
 
 func TestSlowReaderLosesNoOutput(t *testing.T) {
+	t.Parallel()
 	const size = 120 << 10 // more than one pipe holds, but less than two
 	p := newProgram(t)
 	must(t, os.WriteFile(p.path("a"), make([]byte, size), 0o666))
 	stdout := p.pipeStdout()
 	p.start("-once", "-workers=1", ".", "cat")
 
-	time.Sleep(2 * outputDelay)
+	time.Sleep(2 * time.Second) // longer than foreach waits for background processes
 	if n, err := io.CopyN(io.Discard, stdout, size); err != nil {
 		t.Errorf("read %d bytes, want %d: %v", n, size, err)
 	}

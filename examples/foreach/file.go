@@ -14,7 +14,7 @@ import (
 	"github.com/djherbis/times"
 )
 
-// A file is an entry in a list of a tree.
+// A file is a regular file as one listing saw it.
 type file struct {
 	path     string
 	version  version
@@ -42,7 +42,7 @@ func (v version) equal(other version) bool {
 func readVersion(path string) (version, error) {
 	info, err := os.Lstat(path)
 	switch {
-	case errors.Is(err, syscall.ENOTDIR): // a file has replaced a parent directory
+	case isGone(err):
 		return version{}, fs.ErrNotExist
 	case err != nil:
 		return version{}, err
@@ -55,6 +55,12 @@ func readVersion(path string) (version, error) {
 		v.changeTime = ts.ChangeTime()
 	}
 	return v, nil
+}
+
+// isGone reports whether err means that a path does not exist, possibly because
+// a file has replaced one of its parent directories.
+func isGone(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
 // hasVersion reports whether the file at path is known to be at version v.

@@ -22,25 +22,22 @@ In a shell script it is "$0":
 
 `
 
-// exitUsage is the exit code for an invalid command line, as in package flag.
-const exitUsage = 2
-
 // A config is the parsed command line. See parseFlags for the flags' meanings.
 type config struct {
 	dir     string
 	program string
 	args    []string
 
-	once     bool
-	match    string
-	hidden   bool
-	workers  int
-	attempts int
-	timeout  time.Duration
-	grace    time.Duration
-	debounce time.Duration
-	every    time.Duration
-	httpAddr string
+	once        bool
+	match       string
+	hidden      bool
+	workers     int
+	attempts    int
+	timeout     time.Duration
+	grace       time.Duration
+	debounce    time.Duration
+	minInterval time.Duration // -every
+	httpAddr    string
 }
 
 // parseFlags parses the command line, and exits if it is invalid.
@@ -62,7 +59,7 @@ func parseFlags() config {
 		"how long running commands may continue after an interrupt")
 	flag.DurationVar(&c.debounce, "debounce", time.Second,
 		"when watching, how long a file must be unchanged before it is processed")
-	flag.DurationVar(&c.every, "every", 0,
+	flag.DurationVar(&c.minInterval, "every", 0,
 		"when watching, the minimum interval between runs for the same file")
 	flag.StringVar(&c.httpAddr, "http", "",
 		"show the queue on a web page at `address`, such as localhost:8080")
@@ -96,7 +93,7 @@ func (c *config) validate() error {
 		return errors.New("-workers must be at least 1")
 	case c.attempts < 0:
 		return errors.New("-attempts must not be negative")
-	case min(c.timeout, c.grace, c.debounce, c.every) < 0:
+	case min(c.timeout, c.grace, c.debounce, c.minInterval) < 0:
 		return errors.New("durations must not be negative")
 	}
 

@@ -3,10 +3,13 @@
 package main
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,12 +17,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fsnotify/fsnotify"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"example.com/typedqueue/examples/foreach/internal/console"
 )
 
-// asProgramEnv makes the test binary behave as foreach itself.
-const asProgramEnv = "FOREACH_TEST_AS_PROGRAM"
+// These environment variables make the test binary behave as foreach itself,
+// and put it in unusual conditions.
+const (
+	asProgramEnv    = "FOREACH_TEST_AS_PROGRAM"
+	unprivilegedEnv = "FOREACH_TEST_UNPRIVILEGED" // file permissions apply, even to root
+	noWatcherEnv    = "FOREACH_TEST_NO_WATCHER"   // creating a watcher fails
+	noWatchesEnv    = "FOREACH_TEST_NO_WATCHES"   // adding a directory to it fails
+)
 
 // hangTimeout is how long a test waits before concluding that foreach is stuck.
 const hangTimeout = time.Minute
@@ -29,13 +41,58 @@ const awaitRelease = `until [ -e "$SCRATCH/release" ]; do sleep 0.05; done`
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asProgramEnv) != "" {
+		applyTestConditions()
 		main()
 		return
+	}
+
+	// Keep foreach from inheriting a strict umask or, under nohup, an ignored SIGHUP.
+	syscall.Umask(0o022)
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
 
 	// These tests mostly sleep, so the number of CPUs is too low a default.
 	flag.Set("test.parallel", "8")
 	m.Run()
+}
+
+// applyTestConditions sets up the conditions that the environment asks for.
+func applyTestConditions() {
+	if os.Getenv(unprivilegedEnv) != "" && os.Getuid() == 0 {
+		const nobody = 65534
+		if err := syscall.Setuid(nobody); err != nil {
+			log.Fatal(err)
+		}
+	}
+	if os.Getenv(noWatcherEnv) != "" {
+		newWatcher = func() (*fsnotify.Watcher, error) { return nil, syscall.EMFILE }
+	}
+	if os.Getenv(noWatchesEnv) != "" {
+		newWatcher = newBrokenWatcher
+	}
+}
+
+// newBrokenWatcher returns a watcher that rejects every path and reports nothing.
+func newBrokenWatcher() (*fsnotify.Watcher, error) {
+	w, err := fsnotify.NewWatcher()
+	if err != nil {
+		return nil, err
+	}
+	w.Close()
+	w.Events = nil
+	w.Errors = nil
+	return w, nil
+}
+
+// newFailingJob returns a job to be used in the test's own process. It has one
+// file, and a command that always fails.
+func newFailingJob(t *testing.T) (j *job, path string) {
+	t.Helper()
+	cfg := config{dir: t.TempDir(), match: "*", program: "false"}
+	path = filepath.Join(cfg.dir, "a")
+	writeLine(t, path, "a")
+	return newJob(t.Context(), context.Background(), cfg, console.New(func() {})), path
 }
 
 // A program is a foreach process with a working directory of its own.
@@ -46,10 +103,9 @@ type program struct {
 }
 
 // newProgram prepares to run foreach in a directory with the named files, each
-// of which contains its own name. It marks the test as parallel.
+// of which contains its own name.
 func newProgram(t *testing.T, files ...string) *program {
 	t.Helper()
-	t.Parallel()
 	self, err := os.Executable()
 	must(t, err)
 
@@ -66,6 +122,11 @@ func newProgram(t *testing.T, files ...string) *program {
 		p.write(name, name)
 	}
 	return p
+}
+
+// enable sets one of the environment variables that applyTestConditions reads.
+func (p *program) enable(name string) {
+	p.cmd.Env = append(p.cmd.Env, name+"=1")
 }
 
 func (p *program) start(args ...string) {

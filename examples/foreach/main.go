@@ -5,9 +5,11 @@
 //
 //	foreach [flags] DIR COMMAND [ARG...]
 //
-// It is also a tutorial for [typedqueue.Runner]. This file sets up a Runner and
-// uses it for a finite job, and watch.go turns the same Runner into a service.
-// The remaining files deal with the operating system.
+// It is also a tutorial for [typedqueue.Runner], in three steps:
+//
+//  1. main.go uses a Runner for a finite job: process each file once.
+//  2. watch.go adds an Informer, which turns the job into a service.
+//  3. tree.go implements the Source from which the Informer learns of files.
 package main
 
 import (
@@ -16,89 +18,49 @@ import (
 	"io/fs"
 	"log"
 	"log/slog"
-	"net/http"
 	"os"
 
 	"example.com/typedqueue"
-	"example.com/typedqueue/contrib/debugpage"
+	"example.com/typedqueue/examples/foreach/internal/command"
+	"example.com/typedqueue/examples/foreach/internal/progress"
 )
+
+func main() {
+	os.Exit(foreach()) // sets up a job and calls its processAll or watch method
+}
 
 // A job is one invocation of foreach.
 type job struct {
-	config
+	cfg   config
+	queue *typedqueue.RateLimitingQueue[string] // paths of the files to process
 
-	// queue holds the paths of the files to process. Its zero value is ready to
-	// use, and retries failures with exponential backoff.
-	queue typedqueue.RateLimitingQueue[string]
-
-	tree     *tree
-	command  *command
-	progress *progress
-	stopping func() bool // reports whether the job has been interrupted
+	tree     *tree              // lists the files
+	command  *command.Command   // runs the user's command on one of them
+	progress *progress.Reporter // counts the results
+	stopping func() bool        // reports whether the job has been interrupted
 }
 
-func main() {
-	log.SetFlags(0)
-	log.SetPrefix("foreach: ")
-	if ok := run(parseFlags()); !ok {
-		os.Exit(1)
-	}
-}
-
-// run runs the job that cfg describes and reports whether every file succeeded.
-func run(cfg config) bool {
-	ctx, abortCtx, abort := handleSignals(cfg.grace)
-	console := newConsole(abort)
-	log.SetOutput(console.stderr)
-
-	j := &job{
-		config:   cfg,
-		tree:     newTree(cfg),
-		command:  newCommand(abortCtx, cfg, console),
-		progress: newProgress(cfg, console),
-		stopping: func() bool { return ctx.Err() != nil },
-	}
-	j.queue.RetryOnAdd = true // a file that changes need not wait for its backoff
-	if j.httpAddr != "" {
-		j.startDebugPage(ctx)
-	}
-
-	runFiles := j.watch
-	if j.once {
-		runFiles = j.runOnce
-	}
-	stopProgress := j.progress.start(j.queue.Stats)
-	remaining, err := runFiles(ctx)
-	stopProgress()
-	if err != nil {
-		log.Print(err)
-		return false
-	}
-
-	allDone := j.progress.finish(remaining)
-	return allDone && j.tree.unreadable.Len() == 0
-}
-
-// newRunner returns a Runner that calls j.process for each path in the queue.
-func (j *job) newRunner() *typedqueue.Runner[string] {
+// newRunner returns a Runner that calls process for each path in the queue.
+// Each such call is an attempt.
+func (j *job) newRunner(process func(context.Context, string) error) *typedqueue.Runner[string] {
 	return &typedqueue.Runner[string]{
 		// Only these two fields are required.
-		Queue:   &j.queue,
-		Process: j.process,
+		Queue:   j.queue,
+		Process: process,
 
 		// Workers process different files in parallel. No file is ever
 		// processed by two of them at once.
-		Workers: j.workers,
+		Workers: j.cfg.workers,
 
 		// If Process returns an error, the file is retried, and after
 		// MaxAttempts it is discarded. It occupies no worker between attempts.
-		MaxAttempts: j.attempts,
+		MaxAttempts: j.cfg.attempts,
 		OnFailure:   j.onFailure,
 
 		// The context passed to Process is canceled once the attempt has run
 		// for Timeout, or GracePeriod after the user has pressed Ctrl-C.
-		Timeout:     j.timeout,
-		GracePeriod: j.grace,
+		Timeout:     j.cfg.timeout,
+		GracePeriod: j.cfg.grace,
 
 		// A server would leave Logger unset and have its failures logged. A
 		// command-line tool words its own messages.
@@ -106,12 +68,12 @@ func (j *job) newRunner() *typedqueue.Runner[string] {
 	}
 }
 
-// runOnce processes every file, or as many as it can before ctx is done. It
+// processAll processes every file, or as many as it can before ctx is done. It
 // returns the files that have neither succeeded nor been discarded.
-func (j *job) runOnce(ctx context.Context) (remaining []string, err error) {
+func (j *job) processAll(ctx context.Context) (remaining []string, err error) {
 	files, err := j.tree.list(ctx, nil)
 	if err != nil {
-		return nil, err
+		return nil, errListInterrupted // list fails only if ctx is done
 	}
 	for _, f := range files {
 		j.queue.Add(f.path)
@@ -120,11 +82,18 @@ func (j *job) runOnce(ctx context.Context) (remaining []string, err error) {
 	// RunUntilIdle waits for retries too, and returns nil only if everything
 	// succeeded. An attempt that is cut short by ctx does not count as a
 	// failure: its file is among the remaining ones.
-	err = j.newRunner().RunUntilIdle(ctx)
-	if incomplete, ok := errors.AsType[*typedqueue.IncompleteError[string]](err); ok {
+	err = j.newRunner(j.process).RunUntilIdle(ctx)
+	incomplete, ok := errors.AsType[*typedqueue.IncompleteError[string]](err)
+	if !ok {
+		return nil, err
+	}
+
+	// Ctrl-C is a normal reason to end early, but any other is an error. There
+	// is no need to look at incomplete.Failed, which onFailure has reported.
+	if errors.Is(incomplete.Cause, context.Canceled) {
 		return incomplete.Remaining, nil
 	}
-	return nil, err
+	return incomplete.Remaining, incomplete.Cause
 }
 
 // process makes one attempt on a file.
@@ -135,35 +104,24 @@ func (j *job) process(ctx context.Context, path string) error {
 		return nil
 	}
 
-	if err := j.command.run(ctx, path); err != nil {
-		// A Runner that is stopping requeues the file without calling OnFailure.
-		if j.stopping() && err != errTimedOut {
+	if err := j.command.Run(ctx, path); err != nil {
+		// Once the Runner is stopping, it calls OnFailure only for timeouts, so
+		// other errors must be reported here.
+		if j.stopping() && !errors.Is(err, command.ErrTimedOut) {
 			log.Printf("%q: %v", path, err)
 		}
 		return err
 	}
-	j.progress.markDone(path)
+	j.progress.MarkDone(path)
 	return nil
 }
 
 // onFailure reports a failed attempt and what the Runner is doing about it.
 func (j *job) onFailure(f typedqueue.Failure[string]) {
 	if f.Discarded {
-		j.progress.markFailed(f.Item)
+		j.progress.MarkFailed(f.Item)
 		log.Printf("%q: %v", f.Item, f.Err)
 		return
 	}
-	log.Printf("%q: %v; retrying in %v", f.Item, f.Err, f.RetryIn.Round(displayPrecision))
-}
-
-// startDebugPage starts serving a web page that shows the queue. If that fails,
-// the job continues without it.
-func (j *job) startDebugPage(ctx context.Context) {
-	page := &debugpage.Page{Title: "foreach"}
-	if err := debugpage.Watch(page, "files", &j.queue.Queue); err != nil {
-		log.Print(err)
-		return
-	}
-	go page.Record(ctx)
-	go func() { log.Print(http.ListenAndServe(j.httpAddr, page)) }()
+	log.Printf("%q: %v; retrying in %v", f.Item, f.Err, f.RetryIn.Round(progress.Precision))
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +16,7 @@ func TestMemoryDoesNotGrowWithOutput(t *testing.T) {
 	const outputSize = 128 << 20
 	for _, workers := range []string{"-workers=1", "-workers=2"} {
 		t.Run(workers, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a")
 			stdout := p.pipeStdout()
 			p.watch(workers, ".", "sh", "-c", fmt.Sprintf("head -c %d /dev/zero", outputSize))
@@ -48,6 +47,7 @@ func TestUnwritableOutputIsFailure(t *testing.T) {
 	t.Parallel()
 	for _, workers := range []string{"-workers=1", "-workers=2"} {
 		t.Run(workers, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a")
 			p.cmd.Stdout = openFile(t, "/dev/full", os.O_WRONLY)
 			p.start("-once", workers, ".", "cat")
@@ -58,6 +58,7 @@ func TestUnwritableOutputIsFailure(t *testing.T) {
 }
 
 func TestWatchSurvivesInotifyOverflow(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a", ".noise0", ".noise1")
 	setting := openFile(t, "/proc/sys/fs/inotify/max_queued_events", os.O_RDONLY)
 	var maxEvents int
@@ -80,31 +81,9 @@ func TestWatchSurvivesInotifyOverflow(t *testing.T) {
 	p.waitForOutput("a", "changed")
 }
 
-func TestWatchPollsAtInotifyLimit(t *testing.T) {
-	t.Parallel()
-	for limit, value := range map[string]int{"max_inotify_watches": 2, "max_inotify_instances": 0} {
-		t.Run(limit, func(t *testing.T) {
-			p := newProgram(t, "a", "b/b", "c/c")
-			script := fmt.Sprintf(`echo %d >/proc/sys/user/%s && exec "$@"`, value, limit)
-			unshare := exec.Command("unshare", "-Ur", "sh", "-c", script, "sh")
-			if err := unshare.Run(); err != nil {
-				t.Skipf("cannot set the limit in a user namespace: %v", err)
-			}
-			p.cmd.Path = unshare.Path
-			p.cmd.Args = slices.Concat(unshare.Args, p.cmd.Args)
-
-			p.watch(".", "cat")
-			p.waitForOutput("a", "b/b", "c/c")
-			p.write("c/c", "changed")
-			p.waitForOutput("a", "b/b", "c/c", "changed")
-			if got := strings.Count(p.stderr(), "falling back to polling"); got != 1 {
-				t.Errorf("got %d warnings, want 1", got)
-			}
-		})
-	}
-}
-
 func TestTerminalShowsProgressAndShieldsCommandFromCtrlC(t *testing.T) {
+	t.Parallel()
+	const eraseLine = "\r\033[K"
 	const ctrlC = "\x03"
 	const script = `
 		if [ "$0" = ./b ]; then

@@ -3,6 +3,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +13,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"example.com/typedqueue"
 )
 
 func TestOnceProcessesSelectedFiles(t *testing.T) {
@@ -26,6 +30,7 @@ func TestOnceProcessesSelectedFiles(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.flag, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a.go", "b.txt", "c/d/e.go", ".f", ".g/h")
 			p.shell("ln -s a.go link; ln -s . loop; mkfifo fifo")
 			p.start("-once", tt.flag, ".", "cat")
@@ -37,6 +42,7 @@ func TestOnceProcessesSelectedFiles(t *testing.T) {
 }
 
 func TestDirectoryMayBeHiddenSymlink(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "dir/a")
 	p.shell("ln -s dir .link")
 	p.start("-once", ".link", "cat")
@@ -45,6 +51,7 @@ func TestDirectoryMayBeHiddenSymlink(t *testing.T) {
 }
 
 func TestFailureDoesNotStopOtherFiles(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a", "b", "c")
 	p.start("-once", ".", "grep", "-v", "b")
 	p.waitForExit(1)
@@ -55,6 +62,7 @@ func TestFailureDoesNotStopOtherFiles(t *testing.T) {
 }
 
 func TestAttemptsLimitsRetries(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.start("-once", "-attempts=2", ".", "sh", "-c", `cat "$0"; false`)
 	p.waitForExit(1)
@@ -63,6 +71,7 @@ func TestAttemptsLimitsRetries(t *testing.T) {
 }
 
 func TestSuccessfulRetryCountsAsDone(t *testing.T) {
+	t.Parallel()
 	const failOnce = `! mkdir "$SCRATCH/attempted"`
 	p := newProgram(t, "a")
 	p.start("-once", "-attempts=2", ".", "sh", "-c", failOnce)
@@ -72,6 +81,7 @@ func TestSuccessfulRetryCountsAsDone(t *testing.T) {
 }
 
 func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a", "b", "c/d")
 	p.start("-once", "-workers=1", ".", "sh", "-c", `cat "$0"; rm -r b c; touch c`)
 	p.waitForExit(0)
@@ -80,6 +90,7 @@ func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
 }
 
 func TestCommandHasEmptyStdin(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.cmd.Stdin = strings.NewReader("input")
 	p.start("-once", ".", "cat", "-")
@@ -88,6 +99,7 @@ func TestCommandHasEmptyStdin(t *testing.T) {
 }
 
 func TestPathsArePassedVerbatim(t *testing.T) {
+	t.Parallel()
 	names := []string{"$(ls)", "-rf", "a\nb", "a b", "{}"}
 	if runtime.GOOS == "linux" {
 		names = append(names, "\xff") // other systems may require valid UTF-8
@@ -118,6 +130,7 @@ func TestInvalidCommandLineIsRejected(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.wantLog, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a")
 			p.start(tt.args...)
 			p.waitForExit(exitUsage)
@@ -129,12 +142,11 @@ func TestInvalidCommandLineIsRejected(t *testing.T) {
 
 func TestUnreadableDirectoryIsReported(t *testing.T) {
 	t.Parallel()
-	if os.Getuid() == 0 {
-		t.Skip("root can read everything")
-	}
-	for _, mode := range []os.FileMode{0o000, 0o600} {
+	for _, mode := range []os.FileMode{0o000, 0o644} {
 		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a", "b/b", "c")
+			p.enable(unprivilegedEnv)
 			must(t, os.Chmod(p.path("b"), mode))
 			defer os.Chmod(p.path("b"), 0o700)
 
@@ -146,7 +158,31 @@ func TestUnreadableDirectoryIsReported(t *testing.T) {
 	}
 }
 
+func TestInterruptionOfInitialListIsReported(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	j, _ := newFailingJob(t)
+
+	if _, err := j.processAll(ctx); !errors.Is(err, errListInterrupted) {
+		t.Errorf("processAll() error = %v, want %v", err, errListInterrupted)
+	}
+	if _, err := j.watch(ctx); !errors.Is(err, errListInterrupted) {
+		t.Errorf("watch() error = %v, want %v", err, errListInterrupted)
+	}
+}
+
+func TestUnexpectedEndOfRunnerIsReported(t *testing.T) {
+	j, path := newFailingJob(t)
+	j.queue.Add(path)
+	j.queue.ShutDown()
+
+	if _, err := j.processAll(t.Context()); !errors.Is(err, typedqueue.ErrShutDown) {
+		t.Errorf("processAll() error = %v, want %v", err, typedqueue.ErrShutDown)
+	}
+}
+
 func TestDebugPageShowsFailingFile(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "failing-file")
 	listener, err := net.Listen("tcp", "localhost:0")
 	must(t, err)
@@ -166,6 +202,7 @@ func TestDebugPageShowsFailingFile(t *testing.T) {
 }
 
 func TestWorkContinuesWithoutDebugPage(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-http=localhost:-1", ".", "cat")
 	p.waitForLog("invalid port")

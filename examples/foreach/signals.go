@@ -7,6 +7,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"example.com/typedqueue/examples/foreach/internal/command"
 )
 
 const (
@@ -15,7 +17,7 @@ const (
 
 	// exitDelay is how long after an abort foreach exits regardless. All commands
 	// are dead by then, but a worker may be stuck writing to a full pipe.
-	exitDelay = killDelay + 5*time.Second
+	exitDelay = command.KillDelay + 5*time.Second
 )
 
 // handleSignals returns contexts for the two ways in which foreach ends early.
@@ -23,7 +25,7 @@ const (
 // The first SIGINT or SIGTERM cancels stopCtx: no more commands should start.
 // A second one, any other termination signal, or a call to abort cancels
 // abortCtx as well: running commands should be terminated without waiting for
-// the grace period.
+// the grace period. The process then exits within exitDelay.
 func handleSignals(grace time.Duration) (stopCtx, abortCtx context.Context, abort func()) {
 	stopCtx, stop := context.WithCancel(context.Background())
 	abortCtx, cancelCommands := context.WithCancel(context.Background())
@@ -31,6 +33,10 @@ func handleSignals(grace time.Duration) (stopCtx, abortCtx context.Context, abor
 		stop() // first, or the Runner could count a terminated command as failed
 		cancelCommands()
 	}
+	context.AfterFunc(abortCtx, func() {
+		time.Sleep(exitDelay)
+		os.Exit(exitFailure)
+	})
 
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGABRT)
@@ -51,9 +57,6 @@ func handleSignals(grace time.Duration) (stopCtx, abortCtx context.Context, abor
 			<-signals
 		}
 		abort()
-
-		time.Sleep(exitDelay)
-		os.Exit(1)
 	}()
 	return stopCtx, abortCtx, abort
 }

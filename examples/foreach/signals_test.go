@@ -5,7 +5,6 @@ package main
 import (
 	"io"
 	"os"
-	"os/signal"
 	"syscall"
 	"testing"
 	"time"
@@ -52,6 +51,7 @@ func TestFirstSignalLetsRunningCommandFinish(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
 		t.Run(sig.String(), func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a", "b")
 			p.start("-once", "-workers=1", "-grace=1h", ".", "sh", "-c", `cat "$0"; `+awaitRelease)
 			p.waitForOutput("a")
@@ -67,6 +67,7 @@ func TestFirstSignalLetsRunningCommandFinish(t *testing.T) {
 }
 
 func TestFailureDuringGracePeriodIsReported(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-workers=1", "-grace=1h", ".", "sh", "-c", `cat "$0"; `+awaitRelease+"; exit 7")
 	p.waitForOutput("a")
@@ -95,9 +96,7 @@ func TestSignalsTerminateAllProcesses(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if tt.signal == syscall.SIGHUP && signal.Ignored(syscall.SIGHUP) {
-				t.Skip("running under nohup")
-			}
+			t.Parallel()
 			p := newProgram(t, "a")
 			waitForAll := trackProcesses(p)
 			p.start("-once", "-grace", tt.grace, ".", "sh", "-c", startChild+"wait")
@@ -125,6 +124,7 @@ func TestProcessesThatIgnoreSIGTERMAreKilled(t *testing.T) {
 	}
 	for name, script := range scripts {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a")
 			waitForAll := trackProcesses(p)
 			p.watch("-grace=0", ".", "sh", "-c", script)
@@ -139,6 +139,7 @@ func TestProcessesThatIgnoreSIGTERMAreKilled(t *testing.T) {
 }
 
 func TestTimeoutIsFailureWhateverTheExitCode(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	waitForAll := trackProcesses(p)
 	p.start("-once", "-timeout=300ms", ".", "sh", "-c", `trap 'exit 0' TERM; sleep 300 & wait`)
@@ -149,6 +150,7 @@ func TestTimeoutIsFailureWhateverTheExitCode(t *testing.T) {
 }
 
 func TestBackgroundProcessEndsWithItsCommand(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	waitForAll := trackProcesses(p)
 	p.start("-once", ".", "sh", "-c", startChild+awaitRelease)
@@ -169,6 +171,7 @@ func TestClosedStdoutTerminatesAllProcesses(t *testing.T) {
 	}
 	for workers, script := range scripts {
 		t.Run(workers, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a", "b")
 			waitForAll := trackProcesses(p)
 			p.pipeStdout().Close()
@@ -185,6 +188,7 @@ func TestClosedStdoutTerminatesAllProcesses(t *testing.T) {
 }
 
 func TestBlockedStdoutDoesNotPreventAbort(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	waitForAll := trackProcesses(p)
 	stdout := p.pipeStdout()
@@ -199,7 +203,28 @@ func TestBlockedStdoutDoesNotPreventAbort(t *testing.T) {
 	waitForAll()
 }
 
+func TestBlockedStdoutDoesNotPreventExitAfterBrokenPipe(t *testing.T) {
+	t.Parallel()
+	// The warning causes the abort, and only then is standard output flooded.
+	const script = `
+		trap 'exec yes' TERM
+		echo warning >&2
+		exec 2>/dev/null
+	` + awaitRelease
+	p := newProgram(t, "a")
+	p.pipeStdout()
+	r, w, err := os.Pipe()
+	must(t, err)
+	defer w.Close()
+	r.Close()
+	p.cmd.Stderr = w
+
+	p.start("-once", "-workers=1", ".", "sh", "-c", script)
+	p.waitForExit(1)
+}
+
 func TestTerminatedFileThatFailedEarlierCountsOnce(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-workers=1", "-attempts=1", ".", "sh", "-c", `grep fixed "$0" && exec sleep 300`)
 	p.waitForLog("0 done, 1 failed, 0 remaining")

@@ -10,8 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"example.com/typedqueue"
 	"github.com/fsnotify/fsnotify"
+
+	"example.com/typedqueue"
 )
 
 const (
@@ -21,9 +22,12 @@ const (
 
 	// To keep a large tree from occupying a CPU, the pause after a list is at
 	// least one of these multiples of the time that the list took.
-	pollPauseFactor   = 50
-	changePauseFactor = 2
+	pollPauseFactor   = 50 // without a notification
+	changePauseFactor = 2  // with one
 )
+
+// newWatcher is a variable so that tests can make it fail.
+var newWatcher = fsnotify.NewWatcher
 
 // A tree is the regular files under a directory that the user has selected.
 // It is not safe for concurrent use.
@@ -33,7 +37,8 @@ type tree struct {
 	hidden       bool
 	pollInterval time.Duration
 
-	unreadable     typedqueue.Set[string] // paths whose errors have been logged
+	lastList       []file
+	warned         typedqueue.Set[string] // paths whose errors have been logged
 	pollingWarning sync.Once
 }
 
@@ -43,7 +48,7 @@ func newTree(cfg config) *tree {
 		match:        cfg.match,
 		hidden:       cfg.hidden,
 		pollInterval: defaultPollInterval,
-		unreadable:   typedqueue.SetOf[string](),
+		warned:       typedqueue.SetOf[string](),
 	}
 }
 
@@ -53,14 +58,11 @@ func newTree(cfg config) *tree {
 // It never interprets a notification. Comparing whole lists is correct even if
 // a directory was moved or the system has dropped events.
 func (t *tree) listAndWatch(ctx context.Context, sink typedqueue.Sink[file]) error {
-	var events <-chan fsnotify.Event
-	var watchErrs <-chan error
-	watcher, err := fsnotify.NewWatcher()
+	watcher, err := newWatcher()
 	if err != nil {
 		t.warnPolling(err)
 	} else {
 		defer watcher.Close()
-		events, watchErrs = watcher.Events, watcher.Errors
 	}
 
 	start := time.Now()
@@ -69,34 +71,75 @@ func (t *tree) listAndWatch(ctx context.Context, sink typedqueue.Sink[file]) err
 		return err
 	}
 	sink.Replace(files)
-	elapsed := time.Since(start)
 
-	pause := time.After(changePauseFactor * elapsed)
-	select {
-	case <-events:
-	case <-watchErrs:
-	case <-time.After(max(t.pollInterval, pollPauseFactor*elapsed)):
-	case <-ctx.Done():
-	}
-	select {
-	case <-pause:
-	case <-ctx.Done():
-	}
+	t.waitForChange(ctx, watcher, time.Since(start))
 	return nil
 }
 
-// list returns the files, without following symbolic links. It logs and skips
-// what it cannot read, and fails only if ctx is done. If watcher is non-nil,
+// waitForChange waits until the tree should be listed again or ctx is done,
+// given that the last list took listTime. The watcher may be nil.
+func (t *tree) waitForChange(ctx context.Context, watcher *fsnotify.Watcher, listTime time.Duration) {
+	earliest := time.After(changePauseFactor * listTime)
+	latest := time.After(max(t.pollInterval, pollPauseFactor*listTime))
+	select {
+	case <-earliest:
+	case <-ctx.Done():
+		return
+	}
+
+	var events <-chan fsnotify.Event
+	var errs <-chan error
+	if watcher != nil {
+		events, errs = watcher.Events, watcher.Errors
+	}
+	select {
+	case <-events:
+	case <-errs: // events may have been lost
+	case <-latest:
+	case <-ctx.Done():
+	}
+}
+
+// list returns the files, and fails only if ctx is done. If watcher is non-nil,
 // list adds each directory to it before reading it, so no change is missed.
 func (t *tree) list(ctx context.Context, watcher *fsnotify.Watcher) ([]file, error) {
+	files, unreadable, err := t.walk(ctx, watcher)
+	if err != nil {
+		return nil, err
+	}
+
+	// To an informer, a file that is missing from a list has been deleted, so a
+	// Source that cannot read everything normally returns an error. Here, one
+	// unreadable directory would then hold up all the others. Instead, assume
+	// that whatever cannot be read is unchanged.
+	for _, f := range t.lastList {
+		if isWithin(f.path, unreadable) {
+			files = append(files, f)
+		}
+	}
+	t.lastList = files
+	return files, nil
+}
+
+// walk returns the files that it finds and the paths that it cannot read. It
+// follows no symbolic links below the root.
+func (t *tree) walk(ctx context.Context, watcher *fsnotify.Watcher) ([]file, typedqueue.Set[string], error) {
+	var files []file
+	unreadable := typedqueue.SetOf[string]()
+	noteError := func(path string, err error) {
+		if !isGone(err) {
+			unreadable.Insert(filepath.Clean(path))
+			t.warnUnreadable(path, err)
+		}
+	}
+
 	// The separator makes WalkDir follow a root that is a symbolic link.
 	root := t.root + string(filepath.Separator)
-
-	var files []file
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
-			t.warnUnreadable(path, err)
+			noteError(path, err)
+			return fs.SkipDir
 		case path != root && !t.selects(entry):
 			if entry.IsDir() {
 				return fs.SkipDir
@@ -106,14 +149,14 @@ func (t *tree) list(ctx context.Context, watcher *fsnotify.Watcher) ([]file, err
 		default:
 			v, err := readVersion(path)
 			if err != nil {
-				t.warnUnreadable(path, err)
+				noteError(path, err)
 				break
 			}
 			files = append(files, file{path: explicitPath(path), version: v, listedAt: time.Now()})
 		}
 		return ctx.Err()
 	})
-	return files, err
+	return files, unreadable, err
 }
 
 // selects reports whether entry passes the -hidden and -match filters.
@@ -141,11 +184,30 @@ func (t *tree) warnPolling(err error) {
 	})
 }
 
-// warnUnreadable logs err once per path, unless the path is simply gone.
+// warnUnreadable logs err once per path.
 func (t *tree) warnUnreadable(path string, err error) {
-	if !errors.Is(err, fs.ErrNotExist) && t.unreadable.Insert(path) {
+	if t.warned.Insert(path) {
 		log.Print(err)
 	}
+}
+
+// hadErrors reports whether any list so far has met an unreadable path.
+func (t *tree) hadErrors() bool {
+	return t.warned.Len() > 0
+}
+
+// isWithin reports whether path or one of its ancestors is among roots, which
+// must be clean paths.
+func isWithin(path string, roots typedqueue.Set[string]) bool {
+	path = filepath.Clean(path)
+	for !roots.Contains(path) {
+		parent := filepath.Dir(path)
+		if parent == path {
+			return false
+		}
+		path = parent
+	}
+	return true
 }
 
 // explicitPath prefixes a local path with "./", so that a command cannot

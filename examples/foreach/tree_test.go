@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 )
 
 func TestNotificationEndsWatchBeforeNextPoll(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "dir/a")
 	tree := newTree(config{dir: p.cmd.Dir, match: "*"})
 	tree.pollInterval = time.Hour
@@ -27,6 +29,51 @@ func TestNotificationEndsWatchBeforeNextPoll(t *testing.T) {
 	p.write("dir/b", "b")
 	p.waitFor("listAndWatch to return", func() bool { return len(result) == 1 })
 	must(t, <-result)
+}
+
+func TestWatchPollsWithoutNotifications(t *testing.T) {
+	t.Parallel()
+	for name, env := range map[string]string{"no watcher": noWatcherEnv, "no watches": noWatchesEnv} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newProgram(t, "a", "b/b")
+			p.enable(env)
+			p.watch(".", "cat")
+			p.waitForOutput("a", "b/b")
+
+			p.write("b/b", "changed")
+			p.waitForOutput("a", "b/b", "changed")
+			if got := strings.Count(p.stderr(), "falling back to polling"); got != 1 {
+				t.Errorf("got %d warnings, want 1", got)
+			}
+		})
+	}
+}
+
+func TestUnreadableFilesDoNotCountAsDeleted(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []os.FileMode{0o000, 0o644} {
+		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
+			p := newProgram(t, "dir/a")
+			p.enable(unprivilegedEnv)
+			p.watch("-workers=1", ".", "cat")
+			p.waitForLog("1 done")
+
+			must(t, os.Chmod(p.path("dir"), mode))
+			defer os.Chmod(p.path("dir"), 0o755)
+			p.waitForLog("permission denied")
+			p.write("during", "during")
+			p.waitForOutput("dir/a", "during")
+
+			// Had dir/a been forgotten, it would now be processed again.
+			must(t, os.Chmod(p.path("dir"), 0o755))
+			p.write("later", "later")
+			p.waitForWord("later")
+			p.write("last", "last")
+			p.waitForOutput("dir/a", "during", "later", "last")
+		})
+	}
 }
 
 func TestListAllocatesLinearly(t *testing.T) {

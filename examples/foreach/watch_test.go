@@ -3,12 +3,15 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
+
+	"example.com/typedqueue"
 )
 
 func TestWatchNoticesEveryKindOfChange(t *testing.T) {
@@ -26,6 +29,7 @@ func TestWatchNoticesEveryKindOfChange(t *testing.T) {
 	}
 	for name, script := range scripts {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t)
 			p.write("dir/a", "old")
 			p.write(".other/a", "new")
@@ -43,6 +47,7 @@ func TestWatchNoticesEveryKindOfChange(t *testing.T) {
 }
 
 func TestWatchCoversNewDirectories(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch(".", "cat")
 	p.waitForOutput("a")
@@ -53,6 +58,7 @@ func TestWatchCoversNewDirectories(t *testing.T) {
 }
 
 func TestWatchSurvivesRemovalOfRoot(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "root/a")
 	p.watch("root", "cat")
 	p.waitForLog("1 done")
@@ -64,6 +70,7 @@ func TestWatchSurvivesRemovalOfRoot(t *testing.T) {
 }
 
 func TestWatchIgnoresUnchangedContentAndNonFiles(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a", "b", "c")
 	p.watch("-workers=1", ".", "cat")
 	p.waitForLog("3 done")
@@ -74,6 +81,7 @@ func TestWatchIgnoresUnchangedContentAndNonFiles(t *testing.T) {
 }
 
 func TestIdleWatchExitsSuccessfully(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch(".", "cat")
 	p.waitForLog("1 done, 0 failed, 0 remaining")
@@ -85,20 +93,20 @@ func TestIdleWatchExitsSuccessfully(t *testing.T) {
 const slowWriteDebounce = time.Second
 
 // writeSlowly appends to a file for longer than slowWriteDebounce, ending with
-// the line "complete". It calls started after the first write. It skips the
-// test if the machine stalls for so long that the file looks finished.
-func writeSlowly(t *testing.T, path string, started func()) {
+// the line "complete". It calls started after the first write. It returns how
+// often the machine stalled for so long that the file looked finished.
+func writeSlowly(t *testing.T, path string, started func()) (stalls int) {
 	t.Helper()
 	const chunks = 30
+	previous := time.Now()
 	f := openFile(t, path, os.O_WRONLY|os.O_CREATE|os.O_APPEND)
 
-	previous := time.Now()
 	write := func(line string) {
 		start := time.Now()
 		_, err := fmt.Fprintln(f, line)
 		must(t, err)
-		if gap := time.Since(previous); gap >= slowWriteDebounce {
-			t.Skipf("the writer was stalled for %v", gap)
+		if time.Since(previous) >= slowWriteDebounce {
+			stalls++
 		}
 		previous = start
 	}
@@ -110,6 +118,17 @@ func writeSlowly(t *testing.T, path string, started func()) {
 		write("partial")
 	}
 	write("complete")
+	return stalls
+}
+
+// waitForComplete waits for a run on the complete file from writeSlowly, and
+// checks that there have been at most maxRuns runs on all files.
+func waitForComplete(p *program, maxRuns int) {
+	p.t.Helper()
+	p.waitForWord("complete")
+	if got := p.words(); len(got) > maxRuns {
+		p.t.Errorf("output = %q, want at most %d runs", got, maxRuns)
+	}
 }
 
 func TestWatchWaitsForWriterToFinish(t *testing.T) {
@@ -117,36 +136,40 @@ func TestWatchWaitsForWriterToFinish(t *testing.T) {
 	debounce := "-debounce=" + slowWriteDebounce.String()
 
 	t.Run("writing at startup", func(t *testing.T) {
+		t.Parallel()
 		p := newProgram(t)
-		writeSlowly(t, p.path("a"), func() { p.start(debounce, ".", "tail", "-n1") })
-		p.waitForOutput("complete")
+		stalls := writeSlowly(t, p.path("a"), func() { p.start(debounce, ".", "tail", "-n1") })
+		waitForComplete(p, 1+stalls)
 	})
 
 	t.Run("saved as by an editor", func(t *testing.T) {
+		t.Parallel()
 		p := newProgram(t, "a")
 		p.start(debounce, ".", "tail", "-n1")
 		p.waitForLog("1 done")
 
 		p.shell("mv a .backup")
-		writeSlowly(t, p.path("a"), func() {})
-		p.waitForOutput("a", "complete")
+		stalls := writeSlowly(t, p.path("a"), func() {})
+		waitForComplete(p, 2+stalls)
 	})
 
 	t.Run("writing resumes while queued", func(t *testing.T) {
+		t.Parallel()
 		p := newProgram(t, "a", "b")
 		p.start(debounce, "-workers=1", ".", "sh", "-c", `tail -n1 "$0"; `+awaitRelease)
 		p.waitFor("the first command", func() bool { return len(p.words()) > 0 })
-		running, queued := "a", "b"
+		queued := "b"
 		if p.words()[0] == "b" {
-			running, queued = "b", "a"
+			queued = "a"
 		}
 
-		writeSlowly(t, p.path(queued), p.release)
-		p.waitForOutput(running, "complete")
+		stalls := writeSlowly(t, p.path(queued), p.release)
+		waitForComplete(p, 2+stalls)
 	})
 }
 
 func TestChangeDuringCommandCausesAnotherRunAfterward(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-workers=3", ".", "sh", "-c", `cat "$0"; touch "$SCRATCH/$(cat "$0")"; `+awaitRelease)
 	p.waitForScratch("a")
@@ -163,6 +186,7 @@ func TestChangeDuringCommandCausesAnotherRunAfterward(t *testing.T) {
 }
 
 func TestChangeRevertedDuringCommandCausesAnotherRun(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-workers=1", ".", "sh", "-c", `cat "$0"; `+awaitRelease)
 	p.waitForOutput("a")
@@ -177,6 +201,7 @@ func TestCommandThatRewritesItsFileSettles(t *testing.T) {
 	t.Parallel()
 	for _, ending := range []string{"true", "false"} {
 		t.Run(ending, func(t *testing.T) {
+			t.Parallel()
 			p := newProgram(t, "a")
 			script := `cat "$0"; echo "${0#./}-fixed" >"$0"; ` + ending
 			p.watch("-workers=2", "-attempts=1", ".", "sh", "-c", script)
@@ -194,6 +219,7 @@ func TestCommandThatRewritesItsFileSettles(t *testing.T) {
 }
 
 func TestWatchRetriesUnchangedFile(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-attempts=2", ".", "sh", "-c", `cat "$0"; false`)
 	p.waitForLog("0 done, 1 failed, 0 remaining")
@@ -203,6 +229,7 @@ func TestWatchRetriesUnchangedFile(t *testing.T) {
 }
 
 func TestFixedFileNoLongerCountsAsFailed(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-attempts=1", ".", "grep", "fixed")
 	p.waitForLog("0 done, 1 failed")
@@ -210,7 +237,65 @@ func TestFixedFileNoLongerCountsAsFailed(t *testing.T) {
 	p.waitForLog("1 done, 0 failed")
 }
 
+func TestFileThatIsReadableAgainNoLongerCountsAsFailed(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "a")
+	p.enable(unprivilegedEnv)
+	p.watch("-attempts=1", ".", "cat")
+	p.waitForLog("1 done, 0 failed")
+
+	p.shell("chmod 000 a")
+	p.waitForLog("0 done, 1 failed")
+	p.shell("chmod 644 a")
+	p.waitFor("a second success", func() bool {
+		return strings.Count(p.stderr(), "1 done, 0 failed") == 2
+	})
+	p.signal(os.Interrupt)
+	p.waitForExit(0)
+}
+
+func TestCommandThatTouchesItsFileStillBacksOff(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "a")
+	start := time.Now()
+	p.watch("-attempts=3", ".", "sh", "-c", `cat "$0"; touch "$0"; false`)
+	p.waitForOutput("a", "a", "a")
+
+	// This is a lower bound, so a slow machine cannot make it fail.
+	if got, want := time.Since(start), minBackoff+2*minBackoff; got < want {
+		t.Errorf("three attempts took %v, want at least %v", got, want)
+	}
+	p.waitForLog("0 done, 1 failed, 0 remaining")
+}
+
+func TestOnlyNewContentEndsBackoff(t *testing.T) {
+	j, path := newFailingJob(t)
+	v, err := readVersion(path)
+	must(t, err)
+	sum, err := readChecksum(t.Context(), path)
+	must(t, err)
+	f := file{path: path, version: v}
+
+	// Record a failure whose backoff cannot end during the test.
+	c := &controller{job: j, history: newHistory()}
+	c.history.runs.Add(run{path: path, sum: sum, ended: time.Now().Add(time.Hour)})
+	j.queue.AddRateLimited(path)
+
+	err = c.processIfNeeded(t.Context(), f)
+	retry, ok := errors.AsType[*typedqueue.RetryAfterError](err)
+	if !ok || retry.Delay != recheckInterval {
+		t.Errorf("same content: got error %#v, want RetryAfter(%v)", err, recheckInterval)
+	}
+
+	writeLine(t, path, "changed")
+	err = c.processIfNeeded(t.Context(), f)
+	if _, ok := errors.AsType[*exec.ExitError](err); !ok {
+		t.Errorf("new content: got error %v, want the command's exit status", err)
+	}
+}
+
 func TestChangeOvertakesInitialFiles(t *testing.T) {
+	t.Parallel()
 	const initial = 500
 	p := newProgram(t)
 	for i := range initial {
@@ -230,6 +315,7 @@ func TestChangeOvertakesInitialFiles(t *testing.T) {
 }
 
 func TestGrowingFileRunsWithoutDebounceAndDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a", "log")
 	writer := exec.Command("sh", "-c", "while echo more; do sleep 0.01; done >>log")
 	writer.Dir = p.cmd.Dir
@@ -244,6 +330,7 @@ func TestGrowingFileRunsWithoutDebounceAndDelaysNoOther(t *testing.T) {
 }
 
 func TestEveryDelaysOnlyRepeatedRuns(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-every=1h", "-workers=1", ".", "cat")
 	p.waitForOutput("a")
@@ -257,6 +344,7 @@ func TestEveryDelaysOnlyRepeatedRuns(t *testing.T) {
 }
 
 func TestDelayedRunHappensAfterEveryInterval(t *testing.T) {
+	t.Parallel()
 	p := newProgram(t, "a")
 	p.watch("-every=500ms", ".", "cat")
 	p.waitForOutput("a")

@@ -1,4 +1,5 @@
-package main
+// Package console lets concurrent commands and a status line share a terminal.
+package console
 
 import (
 	"cmp"
@@ -15,9 +16,9 @@ import (
 // eraseLine clears the current line of a terminal.
 const eraseLine = "\r\033[K"
 
-// A console serializes writes to standard output and standard error. On a
+// A Console serializes writes to standard output and standard error. On a
 // terminal, it can show a status line below them.
-type console struct {
+type Console struct {
 	stdout, stderr *stream
 	onBrokenPipe   func()
 
@@ -26,27 +27,33 @@ type console struct {
 	midLine     bool // the terminal's last line is unfinished output
 }
 
-// newConsole returns a console that calls onBrokenPipe when it finds that its
+// New returns a Console that calls onBrokenPipe when it finds that its
 // reader has gone, as in "foreach ... | head".
-func newConsole(onBrokenPipe func()) *console {
-	c := &console{onBrokenPipe: onBrokenPipe}
+func New(onBrokenPipe func()) *Console {
+	c := &Console{onBrokenPipe: onBrokenPipe}
 	c.stdout = c.newStream(os.Stdout)
 	c.stderr = c.newStream(os.Stderr)
 	return c
 }
 
-// printTogether prints the output of one command, with nothing in between.
-func (c *console) printTogether(stdout, stderr io.Reader) error {
+// Stdout returns a writer for standard output.
+func (c *Console) Stdout() io.Writer { return c.stdout }
+
+// Stderr returns a writer for standard error.
+func (c *Console) Stderr() io.Writer { return c.stderr }
+
+// PrintTogether prints the output of one command, with nothing in between.
+func (c *Console) PrintTogether(stdout, stderr io.Reader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	_, outErr := io.Copy(writerFunc(c.stdout.writeLocked), stdout)
-	_, errErr := io.Copy(writerFunc(c.stderr.writeLocked), stderr)
-	return cmp.Or(outErr, errErr)
+	_, stdoutErr := io.Copy(writerFunc(c.stdout.writeLocked), stdout)
+	_, stderrErr := io.Copy(writerFunc(c.stderr.writeLocked), stderr)
+	return cmp.Or(stdoutErr, stderrErr)
 }
 
-// endLine moves a terminal to a new line if the output did not end with one.
-func (c *console) endLine() {
+// EndLine moves a terminal to a new line if the output did not end with one.
+func (c *Console) EndLine() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -55,9 +62,9 @@ func (c *console) endLine() {
 	}
 }
 
-// showStatus shows status on a terminal until the next write, unless that would
+// ShowStatus shows status on a terminal until the next write, unless that would
 // overwrite output.
-func (c *console) showStatus(status string) {
+func (c *Console) ShowStatus(status string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -67,14 +74,14 @@ func (c *console) showStatus(status string) {
 	}
 }
 
-// A stream is the standard output or standard error of a console.
+// A stream is the standard output or standard error of a Console.
 type stream struct {
-	console    *console
+	console    *Console
 	file       *os.File
 	isTerminal bool
 }
 
-func (c *console) newStream(f *os.File) *stream {
+func (c *Console) newStream(f *os.File) *stream {
 	return &stream{console: c, file: f, isTerminal: term.IsTerminal(int(f.Fd()))}
 }
 

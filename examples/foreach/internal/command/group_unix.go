@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package command
 
 import (
 	"os"
@@ -19,7 +19,7 @@ func startGroup(cmd *exec.Cmd) error {
 }
 
 // terminateGroup sends SIGTERM to the process group of leader and waits for it
-// to exit. After killDelay it sends SIGKILL.
+// to exit. After KillDelay it sends SIGKILL.
 func terminateGroup(leader *os.Process) {
 	group := -leader.Pid
 	if err := syscall.Kill(group, syscall.SIGTERM); err != nil {
@@ -27,7 +27,7 @@ func terminateGroup(leader *os.Process) {
 	}
 
 	// A process can wait only for its own children, so poll with signal 0.
-	deadline := time.Now().Add(killDelay)
+	deadline := time.Now().Add(KillDelay)
 	for time.Now().Before(deadline) {
 		time.Sleep(groupPollInterval)
 		if err := syscall.Kill(group, 0); err != nil {
