@@ -57,7 +57,7 @@ func (d *demo) tick() {
 		d.lastStep = time.Now()
 	}
 	if !d.paused && d.stepDueLocked() {
-		d.stepLocked(d.scaleLocked(attemptDuration))
+		d.advanceLocked(d.scaleLocked(attemptDuration))
 	}
 }
 
@@ -74,9 +74,9 @@ func (d *demo) scaleLocked(normal time.Duration) time.Duration {
 	return time.Duration(float64(normal) / d.speed)
 }
 
-// stepLocked performs the next operation of the script or, if there is none, of
-// the workers. It reports whether anything happened.
-func (d *demo) stepLocked(workTime time.Duration) bool {
+// advanceLocked performs the next operation of the script or, if there is none,
+// of the workers. It reports whether anything happened.
+func (d *demo) advanceLocked(workTime time.Duration) bool {
 	if len(d.script) > 0 {
 		if !d.sim.apply(d.script[0]) {
 			return false
@@ -95,7 +95,7 @@ func (d *demo) step() {
 	defer d.mu.Unlock()
 
 	d.paused = true
-	if !d.stepLocked(0) {
+	if !d.advanceLocked(0) {
 		d.sim.logf("TryGet", "No item is ready.")
 	}
 }
@@ -183,7 +183,7 @@ func (d *demo) view() view {
 			v.Dirty = append(v.Dirty, item)
 		}
 	}
-	for _, id := range workers {
+	for _, id := range workerIDs {
 		item := d.sim.working[id]
 		dirty := slices.Contains(v.Dirty, item)
 		v.Workers = append(v.Workers, workerView{ID: id, Item: item, Dirty: dirty})

@@ -39,7 +39,7 @@ func newHandler(d *demo) http.Handler {
 	mux.Handle("POST /add-thrice", itemButton(func(item string) {
 		d.perform(add(item), add(item), add(item))
 	}))
-	for _, id := range workers {
+	for _, id := range workerIDs {
 		mux.Handle(fmt.Sprintf("POST /done/%d", id), button(func() { d.perform(done(id)) }))
 		mux.Handle(fmt.Sprintf("POST /fail/%d", id), button(func() { d.perform(fail(id)) }))
 	}

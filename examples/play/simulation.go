@@ -14,8 +14,8 @@ const (
 )
 
 var (
-	items   = []string{"a", "b", "c", "d"}
-	workers = []int{1, 2, 3}
+	items     = []string{"a", "b", "c", "d"}
+	workerIDs = []int{1, 2, 3}
 )
 
 // A simulation is a real queue with simulated workers, which act one at a time
@@ -53,7 +53,7 @@ func (s *simulation) apply(op operation) bool {
 // advanceWorkers performs the workers' next operation, given that an attempt
 // takes workTime. It reports false if they have nothing to do yet.
 func (s *simulation) advanceWorkers(workTime time.Duration) bool {
-	for _, worker := range workers {
+	for _, worker := range workerIDs {
 		_, busy := s.working[worker]
 		if !busy && !s.stopping && s.apply(get(worker)) {
 			return true

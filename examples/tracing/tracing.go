@@ -39,7 +39,8 @@ func newTracedQueue(tracer trace.Tracer) *tracedQueue {
 }
 
 // Add adds item on behalf of the span in ctx. Later attempts link to that span
-// until one of them returns nil or the item is discarded.
+// until one of them returns nil or the item is discarded. The links outlast
+// RequeueAfter, because an item that polls for a result still serves the request.
 //
 // If a worker has just dequeued item but not yet started its span, that attempt
 // gets the link, and the one that Add triggers may have none.

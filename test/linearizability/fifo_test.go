@@ -307,8 +307,8 @@ func (m *deltaFIFOModel) endPop(key int, failed bool) {
 }
 
 func TestFIFOMutantsAreCaught(t *testing.T) {
-	fifoWorkload.checkCatches(t, func() objectQueue { return staleRetry{fifo: newFIFO()} })
-	deltaFIFOWorkload.checkCatches(t, func() objectQueue { return lateApply{deltaFIFO: newDeltaFIFO()} })
+	fifoWorkload.checkDetects(t, func() objectQueue { return staleRetry{fifo: newFIFO()} })
+	deltaFIFOWorkload.checkDetects(t, func() objectQueue { return lateApply{deltaFIFO: newDeltaFIFO()} })
 }
 
 // staleRetry retries a failed object with Add, which overwrites a newer one.

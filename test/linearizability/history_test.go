@@ -44,8 +44,8 @@ func (w workload[S]) checkLinearizable(t *testing.T, newSubject func() S) {
 	}
 }
 
-// checkCatches runs a subtest that fails if a mutant appears to be linearizable.
-func (w workload[S]) checkCatches(t *testing.T, newMutant func() S) {
+// checkDetects runs a subtest that fails if a mutant appears to be linearizable.
+func (w workload[S]) checkDetects(t *testing.T, newMutant func() S) {
 	t.Run(reflect.TypeOf(newMutant()).Name(), func(t *testing.T) {
 		if w.findViolation(newMutant, maxMutantHistories) == nil {
 			t.Errorf("got %d linearizable histories, want a violation", maxMutantHistories)

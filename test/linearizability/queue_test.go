@@ -295,13 +295,13 @@ func (m *queueModel) Stats() typedqueue.Stats {
 }
 
 func TestQueueMutantsAreCaught(t *testing.T) {
-	delayingWorkload.checkCatches(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
-	delayingWorkload.checkCatches(t, func() queue { return lossyDone{queue: newQueue()} })
-	delayingWorkload.checkCatches(t, func() queue { return lossyGet{queue: newQueue()} })
-	delayingWorkload.checkCatches(t, func() queue { return unschedulingAdd{queue: newQueue()} })
-	delayingWorkload.checkCatches(t, func() queue { return ignoredPause{queue: newQueue()} })
-	delayingWorkload.checkCatches(t, func() queue { return earlyAddAfter{queue: newQueue()} })
-	retryWorkload.checkCatches(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return lossyDone{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return lossyGet{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return unschedulingAdd{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return ignoredPause{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return earlyAddAfter{queue: newQueue()} })
+	retryWorkload.checkDetects(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
 }
 
 // nonAtomicAddAll adds the items one at a time.

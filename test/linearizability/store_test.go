@@ -115,8 +115,8 @@ func (m *storeModel) listOdd() versions {
 }
 
 func TestStoreMutantsAreCaught(t *testing.T) {
-	storeWorkload.checkCatches(t, func() store { return nonAtomicReplace{store: newIndexedStore()} })
-	storeWorkload.checkCatches(t, func() store { return nonAtomicLookup{indexedStore: newIndexedStore()} })
+	storeWorkload.checkDetects(t, func() store { return nonAtomicReplace{store: newIndexedStore()} })
+	storeWorkload.checkDetects(t, func() store { return nonAtomicLookup{indexedStore: newIndexedStore()} })
 }
 
 // nonAtomicReplace empties the store before it stores the new objects.
