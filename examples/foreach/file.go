@@ -63,6 +63,12 @@ func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
+// isDeleted reports whether there is known to be no regular file at path.
+func isDeleted(path string) bool {
+	_, err := readVersion(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
 // hasVersion reports whether the file at path is known to be at version v.
 func hasVersion(path string, v version) bool {
 	current, err := readVersion(path)

@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"runtime"
 	"time"
@@ -16,7 +17,7 @@ const usage = `usage: foreach [flags] DIR COMMAND [ARG...]
 
 Foreach runs COMMAND for each file under DIR, and again whenever a file changes.
 The file's path replaces each {} in an ARG, or else becomes the last argument.
-In a shell script it is "$0":
+A script file receives it as "$1", but with sh -c it is "$0":
 
 	foreach . sh -c 'wc -l <"$0"'
 
@@ -97,7 +98,8 @@ func (c *config) validate() error {
 		return errors.New("durations must not be negative")
 	}
 
-	if _, err := filepath.Match(c.match, ""); err != nil {
+	// Unlike filepath.Match, path.Match always checks the whole pattern.
+	if _, err := path.Match(c.match, ""); err != nil {
 		return fmt.Errorf("-match: %w", err)
 	}
 	if _, err := os.ReadDir(c.dir); err != nil {

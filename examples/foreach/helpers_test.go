@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"log"
@@ -21,7 +20,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"example.com/typedqueue"
+	"example.com/typedqueue/examples/foreach/internal/command"
 	"example.com/typedqueue/examples/foreach/internal/console"
+	"example.com/typedqueue/examples/foreach/internal/progress"
 )
 
 // These environment variables make the test binary behave as foreach itself,
@@ -92,7 +94,17 @@ func newFailingJob(t *testing.T) (j *job, path string) {
 	cfg := config{dir: t.TempDir(), match: "*", program: "false"}
 	path = filepath.Join(cfg.dir, "a")
 	writeLine(t, path, "a")
-	return newJob(t.Context(), context.Background(), cfg, console.New(func() {})), path
+
+	out := console.New(func() {})
+	j = &job{
+		cfg:      cfg,
+		queue:    new(typedqueue.RateLimitingQueue[string]),
+		tree:     newTree(cfg),
+		command:  &command.Command{Program: cfg.program, Console: out, AbortContext: t.Context()},
+		progress: progress.NewReporter(out, false),
+		stopping: func() bool { return false },
+	}
+	return j, path
 }
 
 // A program is a foreach process with a working directory of its own.

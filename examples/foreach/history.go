@@ -9,56 +9,46 @@ import (
 
 // A run is one execution of the command on a file.
 type run struct {
-	path           string
-	started, ended time.Time
-	sum            checksum // of the file, before the command started
-	needsRerun     bool     // the file changed while the command was running
+	file    file     // as it was before the command started
+	sum     checksum // of the content at that time
+	started time.Time
+	err     error
+	stale   bool // the command must run again, even if the content matches sum
 }
 
-// covers reports whether r has dealt with the content that has checksum sum.
-func (r run) covers(sum checksum) bool {
-	return r.sum == sum && !r.needsRerun
+// newHistory returns a Store for the last run on each file. Reading a run and
+// then replacing it needs no lock, because a Runner never processes one path in
+// two workers at once.
+func newHistory() *typedqueue.Store[string, run] {
+	return typedqueue.NewStore(func(r run) string { return r.file.path })
 }
 
-// A history remembers the last run for each file. It needs no lock beyond the
-// Store's, because a Runner never processes one path in two workers at once.
-type history struct {
-	runs *typedqueue.Store[string, run]
-}
-
-func newHistory() *history {
-	return &history{runs: typedqueue.NewStore(func(r run) string { return r.path })}
-}
-
-// lastRun returns the last run for path, or the zero run, which covers nothing.
-func (h *history) lastRun(path string) run {
-	r, _ := h.runs.Get(path)
-	return r
-}
-
-// forget drops the last run for path.
-func (h *history) forget(path string) {
-	h.runs.DeleteKey(path)
-}
-
-// recordRun records a run that has just ended with runErr. The arguments listed
-// and sum describe the file as it was before the run.
-func (h *history) recordRun(ctx context.Context, listed file, sum checksum, started time.Time, runErr error) {
-	r := run{path: listed.path, started: started, ended: time.Now(), sum: sum}
-	wasRerun := h.lastRun(r.path).needsRerun
-
-	switch {
-	case hasVersion(r.path, listed.version):
-		// Nothing has touched the file.
-	case runErr == nil && !wasRerun:
-		// There is no telling what the command read, even if the file has the
-		// same content again.
-		r.needsRerun = true
-	default:
-		// The writer may be the command itself, which must neither run forever
-		// nor escape its backoff, so only different content counts. If ctx is
-		// done, the comparison is left to the next attempt.
-		r.needsRerun = !hasChecksum(ctx, r.path, sum) && ctx.Err() == nil
+// needsRerun reports whether r, which has just ended, must be repeated because
+// its file was written while the command was running. Previous is the run before
+// r, or the zero run.
+//
+// The writer may be the user or the command, and foreach cannot tell which.
+// Consider a formatter that always rewrites its file. The first run changes the
+// file, so a second one follows. That run writes the same content again, which
+// must not cause a third, or the runs would never end.
+func needsRerun(ctx context.Context, r, previous run) bool {
+	if hasVersion(r.file.path, r.file.version) {
+		return false // nothing has written to the file
 	}
-	h.runs.Add(r)
+
+	// Normally any write counts. Even if the user has undone an edit, the command
+	// may have read the edited content.
+	isRerun := previous.stale
+	if !isRerun && r.err == nil {
+		return true
+	}
+
+	// In a rerun, only new content counts, so that the formatter comes to an end.
+	// The same goes for a failed run, so that -attempts remains a limit.
+	if hasChecksum(ctx, r.file.path, r.sum) {
+		return false
+	}
+
+	// If ctx has cut the comparison short, leave it to the next attempt.
+	return ctx.Err() == nil
 }

@@ -15,7 +15,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log"
 	"log/slog"
 	"os"
@@ -26,7 +25,32 @@ import (
 )
 
 func main() {
-	os.Exit(foreach()) // sets up a job and calls its processAll or watch method
+	log.SetFlags(0)
+	log.SetPrefix("foreach: ")
+	cfg := parseFlags()
+
+	// The queue holds paths, and retries a failed one with exponential backoff.
+	// With RetryOnAdd, a user who corrects the file need not wait for that.
+	queue := &typedqueue.RateLimitingQueue[string]{RetryOnAdd: true}
+	ctx, j := setUp(cfg, queue) // Ctrl-C cancels ctx
+
+	var remaining []string
+	var err error
+	stopProgress := j.progress.Start(queue.Stats)
+	if cfg.once {
+		remaining, err = j.processAll(ctx)
+	} else {
+		remaining, err = j.watch(ctx)
+	}
+	stopProgress()
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	allDone := j.progress.Finish(remaining)
+	if !allDone || j.tree.hadErrors() {
+		os.Exit(exitFailure)
+	}
 }
 
 // A job is one invocation of foreach.
@@ -58,12 +82,12 @@ func (j *job) newRunner(process func(context.Context, string) error) *typedqueue
 		OnFailure:   j.onFailure,
 
 		// The context passed to Process is canceled once the attempt has run
-		// for Timeout, or GracePeriod after the user has pressed Ctrl-C.
+		// for Timeout. After Ctrl-C, the attempt has at most GracePeriod left.
 		Timeout:     j.cfg.timeout,
 		GracePeriod: j.cfg.grace,
 
 		// A server would leave Logger unset and have its failures logged. A
-		// command-line tool words its own messages.
+		// command-line tool prints its own messages.
 		Logger: slog.New(slog.DiscardHandler),
 	}
 }
@@ -71,7 +95,7 @@ func (j *job) newRunner(process func(context.Context, string) error) *typedqueue
 // processAll processes every file, or as many as it can before ctx is done. It
 // returns the files that have neither succeeded nor been discarded.
 func (j *job) processAll(ctx context.Context) (remaining []string, err error) {
-	files, err := j.tree.list(ctx, nil)
+	files, err := j.tree.list(ctx)
 	if err != nil {
 		return nil, errListInterrupted // list fails only if ctx is done
 	}
@@ -82,7 +106,7 @@ func (j *job) processAll(ctx context.Context) (remaining []string, err error) {
 	// RunUntilIdle waits for retries too, and returns nil only if everything
 	// succeeded. An attempt that is cut short by ctx does not count as a
 	// failure: its file is among the remaining ones.
-	err = j.newRunner(j.process).RunUntilIdle(ctx)
+	err = j.newRunner(j.runCommand).RunUntilIdle(ctx)
 	incomplete, ok := errors.AsType[*typedqueue.IncompleteError[string]](err)
 	if !ok {
 		return nil, err
@@ -96,20 +120,16 @@ func (j *job) processAll(ctx context.Context) (remaining []string, err error) {
 	return incomplete.Remaining, incomplete.Cause
 }
 
-// process makes one attempt on a file.
-func (j *job) process(ctx context.Context, path string) error {
+// runCommand runs the user's command on a file.
+func (j *job) runCommand(ctx context.Context, path string) error {
 	// An item only names the work, and the world may have changed while it was
 	// queued. A file that has been deleted needs no retry, so return nil.
-	if _, err := readVersion(path); errors.Is(err, fs.ErrNotExist) {
+	if isDeleted(path) {
 		return nil
 	}
 
 	if err := j.command.Run(ctx, path); err != nil {
-		// Once the Runner is stopping, it calls OnFailure only for timeouts, so
-		// other errors must be reported here.
-		if j.stopping() && !errors.Is(err, command.ErrTimedOut) {
-			log.Printf("%q: %v", path, err)
-		}
+		j.logIfInterrupted(path, err)
 		return err
 	}
 	j.progress.MarkDone(path)
@@ -120,8 +140,11 @@ func (j *job) process(ctx context.Context, path string) error {
 func (j *job) onFailure(f typedqueue.Failure[string]) {
 	if f.Discarded {
 		j.progress.MarkFailed(f.Item)
-		log.Printf("%q: %v", f.Item, f.Err)
-		return
 	}
-	log.Printf("%q: %v; retrying in %v", f.Item, f.Err, f.RetryIn.Round(progress.Precision))
+
+	if f.Discarded || j.stopping() {
+		log.Printf("%q: %v", f.Item, f.Err)
+	} else {
+		log.Printf("%q: %v; will retry", f.Item, f.Err)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	"example.com/typedqueue"
+	"example.com/typedqueue/examples/foreach/internal/command"
 )
 
 func TestOnceProcessesSelectedFiles(t *testing.T) {
@@ -76,8 +78,31 @@ func TestSuccessfulRetryCountsAsDone(t *testing.T) {
 	p := newProgram(t, "a")
 	p.start("-once", "-attempts=2", ".", "sh", "-c", failOnce)
 	p.waitForExit(0)
-	p.checkLog("retrying in")
+	p.checkLog("exit status 1; will retry\n")
 	p.checkLog("1 done, 0 failed, 0 remaining")
+}
+
+func TestNoRetryIsPromisedWhileStopping(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+
+	j, path := newFailingJob(t)
+	j.stopping = func() bool { return true }
+	j.onFailure(typedqueue.Failure[string]{Item: path, Err: command.ErrTimedOut, Attempt: 1})
+
+	if got, want := logged.String(), ": timed out\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("log = %q, want it to end with %q", got, want)
+	}
+}
+
+func TestScriptFileReceivesPathAsFirstArgument(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "a")
+	p.write(".script", `cat "$1"`)
+	p.start("-once", ".", "sh", ".script")
+	p.waitForExit(0)
+	p.checkOutput("a")
 }
 
 func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
@@ -124,6 +149,7 @@ func TestInvalidCommandLineIsRejected(t *testing.T) {
 		{args: []string{"missing", "cat"}, wantLog: "no such file or directory"},
 		{args: []string{".", "missing"}, wantLog: "executable file not found"},
 		{args: []string{"-match=[", ".", "cat"}, wantLog: "syntax error in pattern"},
+		{args: []string{"-once", "-match=test*.[ch", ".", "cat"}, wantLog: "-match: syntax error"},
 		{args: []string{"-workers=0", ".", "cat"}, wantLog: "-workers must be at least 1"},
 		{args: []string{"-attempts=-1", ".", "cat"}, wantLog: "-attempts must not be negative"},
 		{args: []string{"-timeout=-1s", ".", "cat"}, wantLog: "durations must not be negative"},

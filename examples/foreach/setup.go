@@ -6,6 +6,7 @@ import (
 	"log"
 	"net/http"
 
+	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/debugpage"
 	"example.com/typedqueue/examples/foreach/internal/command"
 	"example.com/typedqueue/examples/foreach/internal/console"
@@ -14,7 +15,6 @@ import (
 
 // Exit codes.
 const (
-	exitSuccess = 0
 	exitFailure = 1 // a file failed, is unfinished or could not be listed
 	exitUsage   = 2 // the command line is invalid, as in package flag
 )
@@ -22,48 +22,16 @@ const (
 // errListInterrupted reports that foreach was stopped before it knew the files.
 var errListInterrupted = errors.New("interrupted while listing")
 
-// foreach connects a job to the command line, signals and the terminal, carries
-// it out, and returns the exit code.
-func foreach() int {
-	log.SetFlags(0)
-	log.SetPrefix("foreach: ")
-	cfg := parseFlags()
-
-	ctx, abortCtx, abort := handleSignals(cfg.grace)
+// setUp returns a job that is connected to signals and the terminal, and a
+// context that is canceled when the job should stop.
+func setUp(cfg config, queue *typedqueue.RateLimitingQueue[string]) (context.Context, *job) {
+	stopCtx, abortCtx, abort := handleSignals(cfg.grace)
 	out := console.New(abort)
 	log.SetOutput(out.Stderr())
 
-	j := newJob(ctx, abortCtx, cfg, out)
-	if cfg.httpAddr != "" {
-		j.startDebugPage(ctx)
-	}
-
-	var remaining []string
-	var err error
-	stopProgress := j.progress.Start(j.queue.Stats)
-	if cfg.once {
-		remaining, err = j.processAll(ctx)
-	} else {
-		remaining, err = j.watch(ctx)
-	}
-	stopProgress()
-	if err != nil {
-		log.Print(err)
-		return exitFailure
-	}
-
-	allDone := j.progress.Finish(remaining)
-	if !allDone || j.tree.hadErrors() {
-		return exitFailure
-	}
-	return exitSuccess
-}
-
-// newJob returns the job that cfg describes. See handleSignals for the contexts.
-func newJob(stopCtx, abortCtx context.Context, cfg config, out *console.Console) *job {
-	return &job{
+	j := &job{
 		cfg:   cfg,
-		queue: newQueue(),
+		queue: queue,
 		tree:  newTree(cfg),
 		command: &command.Command{
 			Program:      cfg.program,
@@ -75,6 +43,10 @@ func newJob(stopCtx, abortCtx context.Context, cfg config, out *console.Console)
 		progress: progress.NewReporter(out, !cfg.once),
 		stopping: func() bool { return stopCtx.Err() != nil },
 	}
+	if cfg.httpAddr != "" {
+		j.startDebugPage(stopCtx)
+	}
+	return stopCtx, j
 }
 
 // startDebugPage starts serving a web page that shows the queue. If that fails,

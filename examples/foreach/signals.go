@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log"
 	"os"
 	"os/signal"
@@ -59,4 +60,13 @@ func handleSignals(grace time.Duration) (stopCtx, abortCtx context.Context, abor
 		abort()
 	}()
 	return stopCtx, abortCtx, abort
+}
+
+// logIfInterrupted logs the error of a command that ended after a signal. A
+// Runner that is stopping does not count such an error as a failure, so
+// onFailure never sees it. The exception is a timeout, which always counts.
+func (j *job) logIfInterrupted(path string, err error) {
+	if j.stopping() && !errors.Is(err, command.ErrTimedOut) {
+		log.Printf("%q: %v", path, err)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"log"
+	"path"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -20,10 +21,13 @@ const (
 	// is none for a write through another hard link or from another machine.
 	defaultPollInterval = 2 * time.Second
 
-	// To keep a large tree from occupying a CPU, the pause after a list is at
-	// least one of these multiples of the time that the list took.
-	pollPauseFactor   = 50 // without a notification
-	changePauseFactor = 2  // with one
+	// To keep a large tree from occupying a CPU, the pause before a periodic
+	// list is at least pollPauseFactor times as long as the last list took.
+	pollPauseFactor = 50
+
+	// Even after a notification, the pause is at least changePauseFactor times
+	// as long as the last list took.
+	changePauseFactor = 2
 )
 
 // newWatcher is a variable so that tests can make it fail.
@@ -38,7 +42,7 @@ type tree struct {
 	pollInterval time.Duration
 
 	lastList       []file
-	warned         typedqueue.Set[string] // paths whose errors have been logged
+	unreadable     typedqueue.Set[string] // paths that any list has failed to read
 	pollingWarning sync.Once
 }
 
@@ -48,7 +52,7 @@ func newTree(cfg config) *tree {
 		match:        cfg.match,
 		hidden:       cfg.hidden,
 		pollInterval: defaultPollInterval,
-		warned:       typedqueue.SetOf[string](),
+		unreadable:   typedqueue.SetOf[string](),
 	}
 }
 
@@ -66,7 +70,7 @@ func (t *tree) listAndWatch(ctx context.Context, sink typedqueue.Sink[file]) err
 	}
 
 	start := time.Now()
-	files, err := t.list(ctx, watcher)
+	files, err := t.listWithWatcher(ctx, watcher)
 	if err != nil {
 		return err
 	}
@@ -100,9 +104,14 @@ func (t *tree) waitForChange(ctx context.Context, watcher *fsnotify.Watcher, lis
 	}
 }
 
-// list returns the files, and fails only if ctx is done. If watcher is non-nil,
-// list adds each directory to it before reading it, so no change is missed.
-func (t *tree) list(ctx context.Context, watcher *fsnotify.Watcher) ([]file, error) {
+// list returns the files. It fails only if ctx is done.
+func (t *tree) list(ctx context.Context) ([]file, error) {
+	return t.listWithWatcher(ctx, nil)
+}
+
+// listWithWatcher is like list. If watcher is non-nil, it also adds each
+// directory to watcher before reading it, so that no change is missed.
+func (t *tree) listWithWatcher(ctx context.Context, watcher *fsnotify.Watcher) ([]file, error) {
 	files, unreadable, err := t.walk(ctx, watcher)
 	if err != nil {
 		return nil, err
@@ -164,7 +173,7 @@ func (t *tree) selects(entry fs.DirEntry) bool {
 	if strings.HasPrefix(entry.Name(), ".") && !t.hidden {
 		return false
 	}
-	matches, _ := filepath.Match(t.match, entry.Name()) // parseFlags checked the pattern
+	matches, _ := path.Match(t.match, entry.Name()) // parseFlags checked the pattern
 	return matches || entry.IsDir()
 }
 
@@ -186,14 +195,14 @@ func (t *tree) warnPolling(err error) {
 
 // warnUnreadable logs err once per path.
 func (t *tree) warnUnreadable(path string, err error) {
-	if t.warned.Insert(path) {
+	if t.unreadable.Insert(path) {
 		log.Print(err)
 	}
 }
 
 // hadErrors reports whether any list so far has met an unreadable path.
 func (t *tree) hadErrors() bool {
-	return t.warned.Len() > 0
+	return t.unreadable.Len() > 0
 }
 
 // isWithin reports whether path or one of its ancestors is among roots, which

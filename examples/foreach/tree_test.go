@@ -100,7 +100,7 @@ func allocsPerListedFile(t *testing.T, n int, subdir string) float64 {
 	}
 
 	allocs := testing.AllocsPerRun(1, func() {
-		if files, err := tree.list(t.Context(), nil); len(files) != n || err != nil {
+		if files, err := tree.list(t.Context()); len(files) != n || err != nil {
 			t.Errorf("list() = %d files, %v; want %d, nil", len(files), err, n)
 		}
 	})

@@ -9,14 +9,18 @@ import (
 	"example.com/typedqueue"
 )
 
-// relistDelay lets a burst of changes be picked up by a single list.
-const relistDelay = 100 * time.Millisecond
+const (
+	// relistDelay lets a burst of changes be picked up by a single list.
+	relistDelay = 100 * time.Millisecond
+
+	// recheckInterval is how often a file that waits for -every is examined.
+	recheckInterval = 2 * time.Second
+)
 
 // These are the reasons for postponing a file. The debug page shows them.
 var (
 	errStillChanging = errors.New("waiting for the file to stop changing")
 	errTooSoon       = errors.New("waiting for the -every interval")
-	errInBackoff     = errors.New("waiting to retry the same content")
 )
 
 // watch processes every file, and then each file that changes, until ctx is
@@ -34,18 +38,14 @@ func (j *job) watch(ctx context.Context) (remaining []string, err error) {
 	runner := j.newRunner(c.reconcile)
 	runner.Informers = []typedqueue.Runnable{informer}
 
-	// Until the informer has synced, an empty queue does not mean that all work
-	// is done, so find out whether it gets that far.
-	syncErr := make(chan error, 1)
-	go func() { syncErr <- informer.WaitSynced(ctx) }()
-
 	// Run starts the informer and the workers, and returns when they have all
 	// stopped. Unfinished items stay in the queue, where Drain collects them.
-	if err := runner.Run(ctx); ctx.Err() == nil {
+	synced := trackSync(ctx, informer)
+	if err := runner.Run(ctx); err != nil && ctx.Err() == nil {
 		return nil, err
 	}
-	if err := <-syncErr; err != nil {
-		return nil, errListInterrupted
+	if !<-synced {
+		return nil, errListInterrupted // some files may never have been queued
 	}
 	return j.queue.Drain(ctx), nil
 }
@@ -54,7 +54,7 @@ func (j *job) watch(ctx context.Context) (remaining []string, err error) {
 type controller struct {
 	job     *job
 	files   *typedqueue.Store[string, file] // the informer's latest list
-	history *history                        // what the command has already seen
+	history *typedqueue.Store[string, run]  // the last run on each file
 }
 
 // reconcile is the Runner's Process function in watch mode. The queue does not
@@ -62,28 +62,50 @@ type controller struct {
 func (c *controller) reconcile(ctx context.Context, path string) error {
 	f, exists := c.files.Get(path)
 	if !exists {
-		c.history.forget(path)
+		c.history.DeleteKey(path)
 		c.job.progress.Forget(path)
 		return nil
 	}
 
 	// RetryAfter means "not yet": it frees the worker and counts no failure.
-	// The queue's Debounce method would not be enough here, because writing
-	// may resume while the file is waiting for a worker.
-	if wait := c.quietIn(f); wait > 0 {
+	if wait := c.timeUntilQuiet(f); wait > 0 {
 		return typedqueue.RetryAfter(wait, errStillChanging)
 	}
 
-	// The queue's MinInterval would space out all attempts, including those
-	// postponed above. The -every flag counts only those that run the command.
-	if wait := c.job.cfg.minInterval - time.Since(c.history.lastRun(path).started); wait > 0 {
-		return typedqueue.RetryAfter(wait, errTooSoon)
+	sum, err := readChecksum(ctx, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		// The informer is behind. Wait for it to tell whether the file has been
+		// deleted, which is handled above, or is just being replaced.
+		return typedqueue.RetryAfter(relistDelay, errStillChanging)
 	}
-	return c.processIfNeeded(ctx, f)
+	if err != nil {
+		c.history.DeleteKey(path) // so that the command runs once the file is readable
+		return err
+	}
+
+	// Skip content that the command has already seen, unless this is a retry.
+	last, _ := c.history.Get(path)
+	isRetry := c.job.queue.NumRequeues(path) > 0
+	if sum == last.sum && !last.stale && !isRetry {
+		return nil
+	}
+
+	// An Add does not shorten RetryAfter, so wait for -every in steps, in case
+	// the file is deleted or restored in the meantime.
+	if wait := c.job.cfg.minInterval - time.Since(last.started); wait > 0 {
+		return typedqueue.RetryAfter(min(wait, recheckInterval), errTooSoon)
+	}
+
+	r := run{file: f, sum: sum, started: time.Now()}
+	r.err = c.job.runCommand(ctx, path)
+	r.stale = needsRerun(ctx, r, last)
+	c.history.Add(r)
+	return r.err
 }
 
-// quietIn returns how much longer f must remain unchanged.
-func (c *controller) quietIn(f file) time.Duration {
+// timeUntilQuiet returns how much longer f must remain unchanged. It looks at
+// the disk, because writing may have resumed while f was waiting for a worker.
+func (c *controller) timeUntilQuiet(f file) time.Duration {
 	if !hasVersion(f.path, f.version) {
 		return c.job.cfg.debounce // the informer has yet to see this change
 	}
@@ -93,29 +115,10 @@ func (c *controller) quietIn(f file) time.Duration {
 	return c.job.cfg.debounce - time.Since(f.listedAt)
 }
 
-// processIfNeeded processes f if its content has changed or a retry is due.
-func (c *controller) processIfNeeded(ctx context.Context, f file) error {
-	sum, err := readChecksum(ctx, f.path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return typedqueue.RetryAfter(relistDelay, errStillChanging)
-	}
-	if err != nil {
-		c.history.forget(f.path) // only a new run can clear this failure
-		return err
-	}
-
-	if last := c.history.lastRun(f.path); last.covers(sum) {
-		failures := c.job.queue.NumRequeues(f.path)
-		if failures == 0 {
-			return nil // the run succeeded, or the Runner has given up
-		}
-		if err := checkBackoff(failures, last.ended); err != nil {
-			return err
-		}
-	}
-
-	started := time.Now()
-	err = c.job.process(ctx, f.path)
-	c.history.recordRun(ctx, f, sum, started, err)
-	return err
+// trackSync returns a channel that receives true when informer has delivered
+// its initial list, or false if ctx is done first.
+func trackSync(ctx context.Context, informer typedqueue.Runnable) <-chan bool {
+	synced := make(chan bool, 1)
+	go func() { synced <- informer.WaitSynced(ctx) == nil }()
+	return synced
 }

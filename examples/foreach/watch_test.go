@@ -3,15 +3,13 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"example.com/typedqueue"
 )
 
 func TestWatchNoticesEveryKindOfChange(t *testing.T) {
@@ -254,44 +252,35 @@ func TestFileThatIsReadableAgainNoLongerCountsAsFailed(t *testing.T) {
 	p.waitForExit(0)
 }
 
-func TestCommandThatTouchesItsFileStillBacksOff(t *testing.T) {
+func TestFailingCommandThatTouchesItsFileEndsAfterAttempts(t *testing.T) {
 	t.Parallel()
 	p := newProgram(t, "a")
-	start := time.Now()
 	p.watch("-attempts=3", ".", "sh", "-c", `cat "$0"; touch "$0"; false`)
-	p.waitForOutput("a", "a", "a")
-
-	// This is a lower bound, so a slow machine cannot make it fail.
-	if got, want := time.Since(start), minBackoff+2*minBackoff; got < want {
-		t.Errorf("three attempts took %v, want at least %v", got, want)
-	}
 	p.waitForLog("0 done, 1 failed, 0 remaining")
+	p.checkOutput("a", "a", "a")
+
+	// The last touch queues the file again, and the Runner delays a discarded
+	// item by a second. Give a fourth run time to show.
+	time.Sleep(2 * time.Second)
+	p.checkOutput("a", "a", "a")
 }
 
-func TestOnlyNewContentEndsBackoff(t *testing.T) {
-	j, path := newFailingJob(t)
-	v, err := readVersion(path)
-	must(t, err)
-	sum, err := readChecksum(t.Context(), path)
-	must(t, err)
-	f := file{path: path, version: v}
+func TestEditEndsBackoff(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t)
+	p.watch(".", "sh", "-c", `cat "$0"; false`)
 
-	// Record a failure whose backoff cannot end during the test.
-	c := &controller{job: j, history: newHistory()}
-	c.history.runs.Add(run{path: path, sum: sum, ended: time.Now().Add(time.Hour)})
-	j.queue.AddRateLimited(path)
-
-	err = c.processIfNeeded(t.Context(), f)
-	retry, ok := errors.AsType[*typedqueue.RetryAfterError](err)
-	if !ok || retry.Delay != recheckInterval {
-		t.Errorf("same content: got error %#v, want RetryAfter(%v)", err, recheckInterval)
-	}
-
-	writeLine(t, path, "changed")
-	err = c.processIfNeeded(t.Context(), f)
-	if _, ok := errors.AsType[*exec.ExitError](err); !ok {
-		t.Errorf("new content: got error %v, want the command's exit status", err)
-	}
+	// The backoffs for this many failures add up to several times hangTimeout.
+	const failures = 12
+	edits := 0
+	p.write("a", "0")
+	p.waitFor("a run for each edit", func() bool {
+		if slices.Contains(p.words(), fmt.Sprint(edits)) {
+			edits++
+			p.write("a", fmt.Sprint(edits))
+		}
+		return edits == failures
+	})
 }
 
 func TestChangeOvertakesInitialFiles(t *testing.T) {
@@ -341,6 +330,35 @@ func TestEveryDelaysOnlyRepeatedRuns(t *testing.T) {
 	p.signal(os.Interrupt)
 	p.waitForExit(1)
 	p.checkLog(`remaining: "./a"`)
+}
+
+func TestEveryDoesNotHoldTouchedFile(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "a")
+	p.watch("-every=1h", ".", "cat")
+	p.waitForLog("1 done, 0 failed, 0 remaining")
+
+	p.shell("touch a")
+	p.write("b", "b")
+	p.waitFor("the queue to be idle again", func() bool {
+		return strings.Count(p.stderr(), "1 done, 0 failed, 0 remaining") == 2
+	})
+	p.checkOutput("a", "b")
+}
+
+func TestEveryDoesNotHoldDeletedFile(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "a")
+	p.watch("-every=1h", "-workers=1", ".", "cat")
+	p.waitForLog("1 done, 0 failed, 0 remaining")
+	p.write("a", "changed")
+	p.write("b", "b")
+	p.waitForOutput("a", "b")
+
+	p.shell("rm a")
+	p.waitFor("the queue to be idle again", func() bool {
+		return strings.Count(p.stderr(), "1 done, 0 failed, 0 remaining") == 2
+	})
 }
 
 func TestDelayedRunHappensAfterEveryInterval(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"example.com/typedqueue/examples/foreach/internal/console"
 )
 
-// Precision is the unit to which durations are rounded for display.
-const Precision = 100 * time.Millisecond
+// precision is the unit to which durations are rounded for display.
+const precision = 100 * time.Millisecond
 
 // updateInterval is how often the status line is redrawn.
 const updateInterval = 100 * time.Millisecond
@@ -106,7 +106,7 @@ func (r *Reporter) update(stats func() typedqueue.Stats) {
 
 // Finish lists the failed and remaining files and logs the final summary. It
 // reports whether there were no such files.
-func (r *Reporter) Finish(remaining []string) bool {
+func (r *Reporter) Finish(remaining []string) (allDone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -121,7 +121,7 @@ func (r *Reporter) Finish(remaining []string) bool {
 		log.Printf("remaining: %q", path)
 	}
 
-	allDone := r.failed.Len() == 0 && len(remaining) == 0
+	allDone = r.failed.Len() == 0 && len(remaining) == 0
 	nothingNew := r.watching && allDone && !r.hasResults
 	if !nothingNew {
 		log.Print(r.summaryLocked(len(remaining)))
@@ -130,7 +130,7 @@ func (r *Reporter) Finish(remaining []string) bool {
 }
 
 func (r *Reporter) summaryLocked(remaining int) string {
-	elapsed := time.Since(r.busySince).Round(Precision)
+	elapsed := time.Since(r.busySince).Round(precision)
 	return fmt.Sprintf("%d done, %d failed, %d remaining after %v",
 		r.done, r.failed.Len(), remaining, elapsed)
 }
