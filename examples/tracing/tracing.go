@@ -48,11 +48,13 @@ func (q *tracedQueue) Add(ctx context.Context, item string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	causes := append(q.causes[item], cause{link: trace.LinkFromContext(ctx)})
-	if len(causes) > maxCauses {
-		causes = causes[1:]
+	if link := trace.LinkFromContext(ctx); link.SpanContext.IsValid() {
+		causes := append(q.causes[item], cause{link: link})
+		if len(causes) > maxCauses {
+			causes = causes[1:]
+		}
+		q.causes[item] = causes
 	}
-	q.causes[item] = causes
 	q.queue.Add(item)
 }
 

@@ -106,6 +106,15 @@ func TestAttemptsLinkToTheirCauses(t *testing.T) {
 			want:   [][]string{{"a"}, nil},
 		},
 		{
+			name: "additions without a span evict no cause",
+			before: func(q *testQueue) {
+				for range maxCauses {
+					q.Add(context.Background(), item)
+				}
+			},
+			want: [][]string{{"a"}},
+		},
+		{
 			name:   "added during a success",
 			during: requestB,
 			want:   [][]string{{"a"}, {"b"}},
