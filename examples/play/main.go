@@ -1,7 +1,7 @@
 // Play shows a work queue in the browser, one operation at a time.
 //
 // Start reading at operations.go, which calls the queue and explains each
-// result. demo.go decides what happens next, and server.go serves the page.
+// result. player.go decides what happens next, and server.go serves the page.
 package main
 
 import (
@@ -17,9 +17,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("Open http://%s in your browser. Press Ctrl+C to stop.\n", listener.Addr())
+	fmt.Printf("Open http://%s in your browser. Press Ctrl-C to stop.\n", listener.Addr())
 
-	d := newDemo()
-	go d.run(context.Background())
-	log.Fatal(http.Serve(listener, newHandler(d)))
+	p := newPlayer()
+	go p.run(context.Background())
+	log.Fatal(http.Serve(listener, newHandler(p)))
 }

@@ -21,30 +21,30 @@ var templateFiles embed.FS
 
 var templates = template.Must(template.ParseFS(templateFiles, "*.html"))
 
-func newHandler(d *demo) http.Handler {
+func newHandler(p *player) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(staticFiles))
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { d.renderPage(w) })
-	mux.HandleFunc("GET /events", d.serveEvents)
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { p.renderPage(w) })
+	mux.HandleFunc("GET /events", p.serveEvents)
 	mux.HandleFunc("GET /source/{method}", serveSource)
 
-	mux.Handle("POST /pause", button(d.togglePause))
-	mux.Handle("POST /step", button(d.step))
-	mux.Handle("POST /slower", button(func() { d.multiplySpeed(0.5) }))
-	mux.Handle("POST /faster", button(func() { d.multiplySpeed(2) }))
-	mux.Handle("POST /reset", button(d.reset))
-	mux.Handle("POST /stop", button(func() { d.perform(stop) }))
-	mux.Handle("POST /add", itemButton(func(item string) { d.perform(add(item)) }))
-	mux.Handle("POST /add-after", itemButton(func(item string) { d.perform(addAfter(item)) }))
+	mux.Handle("POST /pause", button(p.togglePause))
+	mux.Handle("POST /step", button(p.pauseAndStep))
+	mux.Handle("POST /slower", button(func() { p.multiplySpeed(0.5) }))
+	mux.Handle("POST /faster", button(func() { p.multiplySpeed(2) }))
+	mux.Handle("POST /reset", button(p.reset))
+	mux.Handle("POST /stop", button(func() { p.intervene(stop) }))
+	mux.Handle("POST /add", itemButton(func(item string) { p.intervene(add(item)) }))
+	mux.Handle("POST /add-after", itemButton(func(item string) { p.intervene(addAfter(item)) }))
 	mux.Handle("POST /add-thrice", itemButton(func(item string) {
-		d.perform(add(item), add(item), add(item))
+		p.intervene(add(item), add(item), add(item))
 	}))
 	for _, id := range workerIDs {
-		mux.Handle(fmt.Sprintf("POST /done/%d", id), button(func() { d.perform(done(id)) }))
-		mux.Handle(fmt.Sprintf("POST /fail/%d", id), button(func() { d.perform(fail(id)) }))
+		mux.Handle(fmt.Sprintf("POST /done/%d", id), button(func() { p.intervene(done(id)) }))
+		mux.Handle(fmt.Sprintf("POST /fail/%d", id), button(func() { p.intervene(fail(id)) }))
 	}
 	for i, s := range scenarios {
-		mux.Handle(fmt.Sprintf("POST /scenario/%d", i), button(func() { d.load(s) }))
+		mux.Handle(fmt.Sprintf("POST /scenario/%d", i), button(func() { p.load(s) }))
 	}
 
 	return requireLocalhost(http.NewCrossOriginProtection().Handler(mux))
@@ -84,14 +84,14 @@ func requireLocalhost(h http.Handler) http.HandlerFunc {
 }
 
 // serveEvents sends the page as a server-sent event whenever it changes.
-func (d *demo) serveEvents(w http.ResponseWriter, r *http.Request) {
+func (p *player) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 
 	var sent string
 	ticks := time.Tick(pollInterval)
 	for {
 		var page strings.Builder
-		d.renderPage(&page)
+		p.renderPage(&page)
 		if page.String() != sent {
 			sent = page.String()
 			if err := writeEvent(w, sent); err != nil {
@@ -113,8 +113,8 @@ func writeEvent(w http.ResponseWriter, data string) error {
 	return http.NewResponseController(w).Flush()
 }
 
-func (d *demo) renderPage(w io.Writer) {
-	render(w, "play.html", map[string]any{"Scenarios": scenarios, "Items": items, "View": d.view()})
+func (p *player) renderPage(w io.Writer) {
+	render(w, "play.html", map[string]any{"Scenarios": scenarios, "Items": items, "View": p.view()})
 }
 
 func render(w io.Writer, name string, data any) {

@@ -21,7 +21,7 @@ func TestHandlerServesOnlyItsOwnPagesOnLocalhost(t *testing.T) {
 		"http://127.0.0.1.example.com/": http.StatusForbidden,
 	} {
 		w := httptest.NewRecorder()
-		newHandler(newDemo()).ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil))
+		newHandler(newPlayer()).ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil))
 		if w.Code != want {
 			t.Errorf("GET %s: status = %d, want %d", url, w.Code, want)
 		}
@@ -42,13 +42,13 @@ func TestHandlerValidatesActions(t *testing.T) {
 		{path: "/done/4", status: http.StatusMethodNotAllowed},
 	}
 	for _, tt := range tests {
-		d := newDemo()
+		p := newPlayer()
 		r := httptest.NewRequest(http.MethodPost, "http://localhost"+tt.path, nil)
 		r.Header.Set("Origin", tt.origin)
 		w := httptest.NewRecorder()
-		newHandler(d).ServeHTTP(w, r)
+		newHandler(p).ServeHTTP(w, r)
 
-		if events := len(d.view().Events); w.Code != tt.status || events != tt.events {
+		if events := len(p.view().Events); w.Code != tt.status || events != tt.events {
 			t.Errorf("POST %s from %q: got status %d and %d events, want %d and %d",
 				tt.path, tt.origin, w.Code, events, tt.status, tt.events)
 		}
@@ -57,13 +57,13 @@ func TestHandlerValidatesActions(t *testing.T) {
 
 func TestPageIsSentOnlyWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDemo()
-		time.AfterFunc(time.Second, func() { d.perform(add("a")) })
+		p := newPlayer()
+		time.AfterFunc(time.Second, func() { p.intervene(add("a")) })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 
 		w := httptest.NewRecorder()
-		d.serveEvents(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil))
+		p.serveEvents(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil))
 
 		events := strings.Split(strings.TrimSpace(w.Body.String()), "\n\n")
 		if len(events) != 2 {

@@ -50,9 +50,9 @@ func (s *simulation) apply(op operation) bool {
 	return ok
 }
 
-// advanceWorkers performs the workers' next operation, given that an attempt
+// stepWorkers performs the workers' next operation, given that an attempt
 // takes workTime. It reports false if they have nothing to do yet.
-func (s *simulation) advanceWorkers(workTime time.Duration) bool {
+func (s *simulation) stepWorkers(workTime time.Duration) bool {
 	for _, worker := range workerIDs {
 		_, busy := s.working[worker]
 		if !busy && !s.stopping && s.apply(get(worker)) {
@@ -93,18 +93,18 @@ func (s *simulation) logf(method, format string, args ...any) {
 // logAddition explains the effect of adding item, which depends on its previous
 // state. The cause is "added" or "due".
 func (s *simulation) logAddition(method, item, cause string) {
-	var effect string
+	var format string
 	switch before := statusOf(s.previous, item); {
 	case before.addedWhileProcessing:
-		effect = "again. It is already dirty, so nothing changes."
+		format = "Item %s is %s again. It is already dirty, so nothing changes."
 	case before.processing:
-		effect = "while it is processing. It is marked dirty, but is not ready until Done."
+		format = "Item %s is %s while it is processing. It is marked dirty, but is not ready until Done."
 	case before.ready:
-		effect = "but is already queued. It keeps its position."
+		format = "Item %s is %s but is already queued. It keeps its position."
 	default:
-		effect = "and becomes ready."
+		format = "Item %s is %s and becomes ready."
 	}
-	s.logf(method, "Item %s is %s %s", item, cause, effect)
+	s.logf(method, format, item, cause)
 }
 
 // logDueItems logs the items whose deadlines have expired, and reports whether

@@ -10,19 +10,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// startDemo returns a demo that plays until the test ends.
-func startDemo(t *testing.T) *demo {
-	d := newDemo()
-	go d.run(t.Context())
-	return d
+// startPlayer returns a player that plays until the test ends.
+func startPlayer(t *testing.T) *player {
+	p := newPlayer()
+	go p.run(t.Context())
+	return p
 }
 
 // captions returns the text of d's events, oldest first. It also checks that
 // their links to the queue's source work.
-func captions(t *testing.T, d *demo) []string {
+func captions(t *testing.T, p *player) []string {
 	t.Helper()
 	var texts []string
-	for _, e := range slices.Backward(d.view().Events) {
+	for _, e := range slices.Backward(p.view().Events) {
 		texts = append(texts, e.Text)
 		if e.Method == "" {
 			continue
@@ -35,9 +35,9 @@ func captions(t *testing.T, d *demo) []string {
 	return texts
 }
 
-func checkCaption(t *testing.T, d *demo, want string) {
+func checkCaption(t *testing.T, p *player, want string) {
 	t.Helper()
-	got := captions(t, d)
+	got := captions(t, p)
 	if len(got) == 0 || !strings.Contains(got[len(got)-1], want) {
 		t.Errorf("captions = %q, want the last to contain %q", got, want)
 	}
@@ -89,12 +89,12 @@ func TestScenariosExplainEachStep(t *testing.T) {
 	for _, s := range scenarios {
 		t.Run(s.Name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := startDemo(t)
-				d.load(s)
+				p := startPlayer(t)
+				p.load(s)
 				time.Sleep(time.Minute)
 
 				want := append([]string{s.intro}, transcripts[s.Name]...)
-				if diff := cmp.Diff(want, captions(t, d)); diff != "" {
+				if diff := cmp.Diff(want, captions(t, p)); diff != "" {
 					t.Errorf("captions mismatch (-want +got):\n%s", diff)
 				}
 			})
@@ -119,60 +119,60 @@ func TestCaptionReflectsStateOfItem(t *testing.T) {
 	}
 	for _, tt := range tests {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDemo()
-			d.perform(tt.ops...)
-			checkCaption(t, d, tt.want)
+			p := newPlayer()
+			p.intervene(tt.ops...)
+			checkCaption(t, p, tt.want)
 		})
 	}
 }
 
 func TestStepPausesWorkersButNotTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := startDemo(t)
-		d.step()
-		checkCaption(t, d, "No item is ready")
+		p := startPlayer(t)
+		p.pauseAndStep()
+		checkCaption(t, p, "No item is ready")
 
-		d.perform(add("a"), addAfter("a"))
-		d.step()
+		p.intervene(add("a"), addAfter("a"))
+		p.pauseAndStep()
 		time.Sleep(time.Minute)
-		checkCaption(t, d, "Item a is due while it is processing")
+		checkCaption(t, p, "Item a is due while it is processing")
 
-		d.togglePause()
+		p.togglePause()
 		time.Sleep(time.Minute)
-		checkCaption(t, d, "leaves the queue")
+		checkCaption(t, p, "leaves the queue")
 	})
 }
 
 func TestSpeedScalesAttempts(t *testing.T) {
 	for speed, want := range map[float64]string{1: "Worker 1 is done", 0.5: "Worker 1 gets"} {
 		synctest.Test(t, func(t *testing.T) {
-			d := startDemo(t)
-			d.multiplySpeed(speed)
-			d.perform(add("a"))
+			p := startPlayer(t)
+			p.multiplySpeed(speed)
+			p.intervene(add("a"))
 
 			time.Sleep(workerStepDelay + attemptDuration + time.Second)
-			checkCaption(t, d, want)
+			checkCaption(t, p, want)
 		})
 	}
 }
 
 func TestStopDrainsQueueAndResetReplacesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := startDemo(t)
-		d.perform(add("a"), add("b"), get(1), stop)
+		p := startPlayer(t)
+		p.intervene(add("a"), add("b"), get(1), stop)
 		time.Sleep(time.Minute)
-		checkCaption(t, d, "returns what remains: b.")
+		checkCaption(t, p, "returns what remains: b.")
 
-		d.reset()
-		d.perform(add("a"))
-		checkCaption(t, d, "becomes ready")
+		p.reset()
+		p.intervene(add("a"))
+		checkCaption(t, p, "becomes ready")
 	})
 }
 
 func TestUserOperationEndsScenario(t *testing.T) {
-	d := newDemo()
-	d.load(scenarios[0])
-	d.perform(add("d"))
-	d.step()
-	checkCaption(t, d, "Worker 1 gets item d")
+	p := newPlayer()
+	p.load(scenarios[0])
+	p.intervene(add("d"))
+	p.pauseAndStep()
+	checkCaption(t, p, "Worker 1 gets item d")
 }
