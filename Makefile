@@ -1,5 +1,12 @@
 # See CONTRIBUTING.md for what each target needs and how long it takes.
 
+# For soak: the number of cases per property, and the time per fuzz target.
+CHECKS ?= 100000
+FUZZTIME ?= 10m
+
+# .ci/install-tools puts programs that the tests need in bin/.
+export PATH := $(PATH):$(CURDIR)/bin
+
 CONTRIB := contrib/debugpage contrib/etcd contrib/kube contrib/prometheus
 MODULES := . $(CONTRIB) examples test test/conformance
 
@@ -9,6 +16,7 @@ each = @for dir in $(1); do echo "$$dir: $(2)"; (cd $$dir && $(2)) || exit 1; do
 .PHONY: test lint integration bench conformance soak
 
 # Some tests build other modules, which the test cache cannot see: hence -count.
+# The lint target runs vet, so -vet=off avoids running it twice.
 test:
 	$(call each,. $(CONTRIB) examples,go test -race -vet=off -count=1 ./...)
 	go -C test test -race -vet=off ./linearizability
@@ -30,9 +38,6 @@ bench:
 
 conformance:
 	go -C test/conformance run . $(SUITES)
-
-CHECKS ?= 100000
-FUZZTIME ?= 10m
 
 soak:
 	go test -run '^TestProperty' -timeout 0 . -rapid.checks=$(CHECKS)
