@@ -59,7 +59,7 @@ func ping(ctx context.Context, client *clientv3.Client, key string, timeout time
 	_, err := etcdserverpb.NewKVClient(conn).Range(ctx, req, grpc.WaitForReady(true))
 	if err != nil && ctx.Err() != nil {
 		endpoints := strings.Join(client.Endpoints(), ", ")
-		return fmt.Errorf("typedqueue: no response from etcd at %s: %w", endpoints, err)
+		return fmt.Errorf("etcd: no response from %s: %w", endpoints, err)
 	}
 	return nil
 }

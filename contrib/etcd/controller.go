@@ -12,6 +12,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/time/rate"
 
 	"example.com/typedqueue"
 )
@@ -31,8 +32,8 @@ const (
 // Prefixes locates a controller's keys in etcd. All replicas must use the same
 // Prefixes, and no prefix may begin with another.
 type Prefixes struct {
-	// Source holds the objects to reconcile.
-	Source string
+	// Objects holds the objects to reconcile.
+	Objects string
 
 	// Effects holds the result for each object, under the same key.
 	Effects string
@@ -43,14 +44,14 @@ type Prefixes struct {
 
 // check panics if p is invalid.
 func (p Prefixes) check() {
-	all := []string{p.Source, p.Effects, p.Members}
+	all := []string{p.Objects, p.Effects, p.Members}
 	if slices.Contains(all, "") {
-		panic("typedqueue: empty prefix")
+		panic("etcd: empty prefix")
 	}
 	for i, a := range all {
 		for j, b := range all {
 			if i != j && strings.HasPrefix(a, b) {
-				panic(fmt.Sprintf("typedqueue: prefix %q begins with prefix %q", a, b))
+				panic(fmt.Sprintf("etcd: prefix %q begins with prefix %q", a, b))
 			}
 		}
 	}
@@ -58,7 +59,8 @@ func (p Prefixes) check() {
 
 // A ReconcileFunc brings the effect of a task's key up to date with its object.
 // It must be idempotent. If the replica loses its membership, ctx is canceled
-// with [ErrFenced] as its cause.
+// with [ErrFenced] as its cause, and the key's next owner may start before the
+// function has returned.
 //
 // Its result is interpreted like that of [typedqueue.Runner.Process], with one
 // exception. If it wraps ErrFenced or [ErrStale], or membership was lost during
@@ -80,14 +82,36 @@ type Controller[V any] struct {
 	// least two. Zero means 15 seconds.
 	TTL time.Duration
 
-	// Runner configures the workers, with fields such as Workers, MaxAttempts
-	// and GracePeriod. Its Logger also receives changes of membership and errors
-	// from etcd. Its Informers run alongside the Controller's own, and the
-	// replica joins the group only after all of them have synced.
-	//
-	// Run supplies the queue and the function to call, and panics if Queue,
-	// Process or ProcessBatch is set.
-	Runner typedqueue.Runner[string]
+	// Workers is the maximum number of concurrent tasks. Zero means one.
+	Workers int
+
+	// MaxAttempts is the number of consecutive failures after which a key is
+	// discarded. Zero means that keys are retried until they succeed.
+	MaxAttempts int
+
+	// Timeout is how long a task may run before its context is canceled. Zero
+	// or less means no timeout.
+	Timeout time.Duration
+
+	// GracePeriod is how long tasks may continue after Run's context is
+	// canceled, before their own contexts are canceled too. Zero or less means
+	// that they are canceled immediately.
+	GracePeriod time.Duration
+
+	// RateLimit, if non-nil, limits the rate at which this replica starts tasks.
+	RateLimit *rate.Limiter
+
+	// Informers run alongside the Controller's own. The replica joins the group
+	// only after all of them have synced.
+	Informers []typedqueue.Runnable
+
+	// OnFailure, if non-nil, is called after each failed task, as described for
+	// [typedqueue.Runner.OnFailure].
+	OnFailure func(typedqueue.Failure[string])
+
+	// Logger receives changes of membership, errors from etcd, and the messages
+	// described for [typedqueue.Runner.Logger]. If nil, [slog.Default] is used.
+	Logger *slog.Logger
 
 	// Queue holds the keys that await reconciliation. It is paused whenever the
 	// replica is not a member. Callers may add keys; those that another replica
@@ -98,18 +122,19 @@ type Controller[V any] struct {
 	Queue typedqueue.RateLimitingQueue[string]
 
 	// Objects caches all objects, including those of other replicas. Run starts
-	// it and sets its Logger. An object that cannot be decoded is reported as a
-	// terminal failure instead of being reconciled.
+	// it and, if its Logger is nil, sets that to the Controller's. An object that
+	// cannot be decoded is reported as a terminal failure instead of being
+	// reconciled.
 	Objects *typedqueue.Informer[string, Object[V]]
 
 	client   *clientv3.Client
 	prefixes Prefixes
 	effects  *typedqueue.Informer[string, Object[[]byte]]
-	replica  *replica
+	shard    *shard
 	running  atomic.Bool
 }
 
-// NewController returns a Controller for the objects under prefixes.Source,
+// NewController returns a Controller for the objects under prefixes.Objects,
 // which it parses with decode. The client should be configured with
 // [ClientConfig]. NewController panics if client or decode is nil, or if a
 // prefix is empty or begins with another.
@@ -117,13 +142,13 @@ func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode Dec
 	prefixes.check()
 	raw := func(value []byte) ([]byte, error) { return value, nil }
 	c := &Controller[V]{
-		Objects:  newInformer(client, prefixes.Source, decode),
+		Objects:  newInformer(client, prefixes.Objects, decode),
 		client:   client,
 		prefixes: prefixes,
 		effects:  newInformer(client, prefixes.Effects, raw),
 	}
 	c.Queue.RetryOnAdd = true
-	c.replica = newReplica(&c.Queue, c.keys, c.priority)
+	c.shard = newShard(&c.Queue, c.keys, c.priority)
 
 	typedqueue.FeedFunc(c.Objects, &c.Queue, c.objectChanged)
 	typedqueue.FeedFunc(c.effects, &c.Queue, c.effectChanged)
@@ -136,7 +161,7 @@ func newInformer[V any](client *clientv3.Client, prefix string, decode DecodeFun
 	return informer
 }
 
-var errAlreadyRunning = errors.New("typedqueue: controller is already running")
+var errAlreadyRunning = errors.New("etcd: controller is already running")
 
 // Run joins the group and reconciles this replica's keys. It calls reconcile
 // when the replica gains a key, when the key's object changes or is deleted,
@@ -150,26 +175,29 @@ var errAlreadyRunning = errors.New("typedqueue: controller is already running")
 // Run blocks until etcd is back and they have been processed. Cancel ctx instead.
 //
 // Run returns an error if the Controller is already running. It panics if
-// reconcile is nil, TTL is negative or Runner is invalid.
+// reconcile is nil, if TTL, Workers or MaxAttempts is negative, or if RateLimit
+// has a zero rate or burst.
 func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) error {
 	switch {
 	case reconcile == nil:
-		panic("typedqueue: nil reconcile function")
+		panic("etcd: nil reconcile function")
 	case c.TTL < 0:
-		panic("typedqueue: negative Controller.TTL")
-	case c.Runner.Queue != nil || c.Runner.Process != nil || c.Runner.ProcessBatch != nil:
-		panic("typedqueue: Controller.Runner must not set Queue, Process or ProcessBatch")
+		panic("etcd: negative Controller.TTL")
+	case c.Workers < 0:
+		panic("etcd: negative Controller.Workers")
+	case c.MaxAttempts < 0:
+		panic("etcd: negative Controller.MaxAttempts")
 	}
 	if !c.running.CompareAndSwap(false, true) {
 		return errAlreadyRunning
 	}
 	defer c.running.Store(false)
 
-	logger := cmp.Or(c.Runner.Logger, slog.With("queue", c.prefixes.Source))
-	c.Objects.Logger = logger
+	logger := cmp.Or(c.Logger, slog.With("queue", c.prefixes.Objects))
+	c.Objects.Logger = cmp.Or(c.Objects.Logger, logger)
 	c.effects.Logger = logger
 
-	informers := append([]typedqueue.Runnable{c.Objects, c.effects}, c.Runner.Informers...)
+	informers := append([]typedqueue.Runnable{c.Objects, c.effects}, c.Informers...)
 	coord := &coordinator{
 		client:    c.client,
 		prefix:    c.prefixes.Members,
@@ -177,15 +205,22 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 		ttl:       max(cmp.Or(c.TTL, defaultTTL), minTTL),
 		logger:    logger,
 		informers: informers,
-		replica:   c.replica,
+		shard:     c.shard,
 	}
 
-	runner := c.Runner
-	runner.Queue = &c.Queue
-	runner.Logger = logger
-	runner.Informers = append([]typedqueue.Runnable{coord}, informers...)
-	runner.Process = func(ctx context.Context, key string) error {
-		return c.process(ctx, key, reconcile)
+	runner := typedqueue.Runner[string]{
+		Queue:       &c.Queue,
+		Workers:     c.Workers,
+		MaxAttempts: c.MaxAttempts,
+		Timeout:     c.Timeout,
+		GracePeriod: c.GracePeriod,
+		RateLimit:   c.RateLimit,
+		Informers:   append([]typedqueue.Runnable{coord}, informers...),
+		OnFailure:   c.OnFailure,
+		Logger:      logger,
+		Process: func(ctx context.Context, key string) error {
+			return c.process(ctx, key, reconcile)
+		},
 	}
 	return runner.Run(ctx)
 }
@@ -193,18 +228,18 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 // process makes one attempt on key. The queue records a success only if
 // reconcile ran and succeeded while the replica was a member.
 func (c *Controller[V]) process(ctx context.Context, key string, reconcile ReconcileFunc[V]) error {
-	m, epoch, err := c.replica.acquire(key)
+	m, epochStart, err := c.shard.acquire(key)
 	if err != nil {
 		// The queue ignores this result if acquire has canceled the key.
 		return typedqueue.RetryAfter(postponeDelay, err)
 	}
-	defer c.replica.release(key)
+	defer c.shard.release(key)
 
 	// Commit relies on the task ending before the key is released.
-	task := c.newTask(key, m, epoch)
+	task := c.newTask(key, m, epochStart)
 	defer task.ended.Store(true)
 	if err := task.Object.Err; err != nil {
-		return typedqueue.Terminal(fmt.Errorf("typedqueue: decode %q: %w", key, err))
+		return typedqueue.Terminal(fmt.Errorf("etcd: decode %q: %w", key, err))
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -223,7 +258,7 @@ func (c *Controller[V]) process(ctx context.Context, key string, reconcile Recon
 	return err
 }
 
-func (c *Controller[V]) newTask(key string, m *membership, epoch int64) *Task[V] {
+func (c *Controller[V]) newTask(key string, m *membership, epochStart int64) *Task[V] {
 	object, _ := c.Objects.Store().Get(key)
 	effect, _ := c.effects.Store().Get(key)
 	return &Task[V]{
@@ -232,7 +267,7 @@ func (c *Controller[V]) newTask(key string, m *membership, epoch int64) *Task[V]
 		Effect:     effect,
 		Member:     m.name,
 		Lease:      m.lease,
-		Epoch:      epoch,
+		Epoch:      epochStart,
 		client:     c.client,
 		prefixes:   c.prefixes,
 		membership: m,
@@ -242,12 +277,12 @@ func (c *Controller[V]) newTask(key string, m *membership, epoch int64) *Task[V]
 // Members returns the sorted names of all members, or nil if this replica is
 // not a member.
 func (c *Controller[V]) Members() []string {
-	return c.replica.members()
+	return c.shard.members()
 }
 
 // Owns reports whether this replica is a member and owns key.
 func (c *Controller[V]) Owns(key string) bool {
-	return c.replica.owns(key)
+	return c.shard.owns(key)
 }
 
 // Stats describes a replica's place in the group at one point in time. For the
@@ -263,18 +298,18 @@ type Stats struct {
 	// previous owner to hand them off.
 	Blocked int
 
-	// Lost counts the times that the replica has lost its membership. Leaving
-	// at the end of Run does not count.
-	Lost uint64
+	// MembershipsLost counts the times that the replica has lost its
+	// membership. Leaving at the end of Run does not count.
+	MembershipsLost uint64
 }
 
 // Stats returns the replica's gauges and counters. It takes time proportional
 // to the number of objects.
 func (c *Controller[V]) Stats() Stats {
 	s := Stats{
-		Members: len(c.Members()),
-		Blocked: c.replica.numBlocked(),
-		Lost:    c.replica.membershipsLost.Load(),
+		Members:         len(c.Members()),
+		Blocked:         c.shard.numBlocked(),
+		MembershipsLost: c.shard.membershipsLost.Load(),
 	}
 	for _, key := range c.Objects.Store().Keys() {
 		if c.Owns(key) {

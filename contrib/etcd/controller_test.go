@@ -27,9 +27,9 @@ func decodeString(value []byte) (string, error) { return string(value), nil }
 func succeed(context.Context, *Task[string]) error { return nil }
 
 func newTestController(client *clientv3.Client) *Controller[string] {
-	prefixes := Prefixes{Source: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
+	prefixes := Prefixes{Objects: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
 	c := NewController(client, prefixes, decodeString)
-	c.Runner.Logger = slog.New(slog.DiscardHandler)
+	c.Logger = slog.New(slog.DiscardHandler)
 	return c
 }
 
@@ -37,7 +37,7 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 	tests := []struct {
 		name      string
 		key       string
-		setup     func(*replica, *membership)
+		setup     func(*shard, *membership)
 		loseLease bool  // during reconcile
 		result    error // of reconcile
 		want      typedqueue.Stats
@@ -81,25 +81,25 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 		{
 			name:  "lease expired unnoticed",
 			key:   selfKey,
-			setup: func(_ *replica, m *membership) { m.deadline = time.Now() },
+			setup: func(_ *shard, m *membership) { m.deadline = time.Now() },
 			want:  typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
 		},
 		{
 			name:  "not a member",
 			key:   selfKey,
-			setup: func(r *replica, m *membership) { r.end(m, errLeaseExpired) },
+			setup: func(s *shard, m *membership) { s.end(m, errLeaseExpired) },
 			want:  typedqueue.Stats{Paused: true, Ready: 1},
 		},
 		{
 			name:  "owned by the peer",
 			key:   peerKey,
-			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinRev)) },
+			setup: func(s *shard, m *membership) { s.apply(m, peerReport(peerJoinRev)) },
 			want:  typedqueue.Stats{},
 		},
 		{
 			name:  "held by the peer",
 			key:   selfKey,
-			setup: func(r *replica, m *membership) { r.apply(m, peerReport(peerJoinRev, selfKey)) },
+			setup: func(s *shard, m *membership) { s.apply(m, peerReport(peerJoinRev, selfKey)) },
 			want:  typedqueue.Stats{},
 		},
 	}
@@ -109,21 +109,20 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 				// Substitute a queue that does not wait for the informers.
 				var queue typedqueue.RateLimitingQueue[string]
 				c := newTestController(new(clientv3.Client))
-				c.replica = newReplica(&queue, c.keys, c.priority)
-				m := joinAlone(t, c.replica)
+				c.shard = newShard(&queue, c.keys, c.priority)
+				m := joinAlone(t, c.shard)
 				if tt.setup != nil {
-					tt.setup(c.replica, m)
+					tt.setup(c.shard, m)
 				}
 
 				reconcile := func(ctx context.Context, _ *Task[string]) error {
 					if tt.loseLease {
-						c.replica.end(m, errLeaseExpired)
+						c.shard.end(m, errLeaseExpired)
 						<-ctx.Done()
 					}
 					return tt.result
 				}
-				runner := c.Runner
-				runner.Queue = &queue
+				runner := typedqueue.Runner[string]{Queue: &queue, Logger: c.Logger}
 				runner.Process = func(ctx context.Context, key string) error {
 					return c.process(ctx, key, reconcile)
 				}
@@ -201,12 +200,13 @@ func TestClientRedialsEveryFewSeconds(t *testing.T) {
 	})
 }
 
-// checkOutageLog checks that an hour's log explains the outage after five
-// seconds, and has about linesPerMinute lines per minute.
-func checkOutageLog(t *testing.T, log string, linesPerMinute int) {
+// checkOutageLog checks that an hour's log explains the outage five seconds
+// after start, and has about linesPerMinute lines per minute.
+func checkOutageLog(t *testing.T, log string, start time.Time, linesPerMinute int) {
 	t.Helper()
 	first, _, _ := strings.Cut(log, "\n")
-	for _, want := range []string{":05.000", "level=WARN", "etcd.example:2379", "connection refused"} {
+	timestamp := start.Add(5 * time.Second).Format("time=2006-01-02T15:04:05.000")
+	for _, want := range []string{timestamp, "level=WARN", "etcd.example:2379", "connection refused"} {
 		if !strings.Contains(first, want) {
 			t.Errorf("first line = %q, want it to contain %q", first, want)
 		}
@@ -220,22 +220,24 @@ func checkOutageLog(t *testing.T, log string, linesPerMinute int) {
 
 func TestOutageAtStartupIsLoggedSparingly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
 		var log strings.Builder
 		client, _ := newRefusedClient(t)
 		c := newTestController(client)
-		c.Runner.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := c.Run(ctx, succeed); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Run = %v, want %v", err, context.DeadlineExceeded)
 		}
-		checkOutageLog(t, log.String(), 2) // one for each informer
+		checkOutageLog(t, log.String(), start, 2) // one for each informer
 	})
 }
 
 func TestFailureToJoinIsLoggedSparingly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
 		var log strings.Builder
 		client, _ := newRefusedClient(t)
 		c := coordinator{client: client, logger: slog.New(slog.NewTextHandler(&log, nil))}
@@ -245,7 +247,7 @@ func TestFailureToJoinIsLoggedSparingly(t *testing.T) {
 		if err := c.Run(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("Run = %v, want %v", err, context.Canceled)
 		}
-		checkOutageLog(t, log.String(), 1)
+		checkOutageLog(t, log.String(), start, 1)
 	})
 }
 
@@ -264,42 +266,85 @@ func TestConcurrentRunFails(t *testing.T) {
 
 func TestInvalidArgumentsPanic(t *testing.T) {
 	client := new(clientv3.Client)
-	withPrefixes := func(source, effects, members string) {
-		NewController(client, Prefixes{Source: source, Effects: effects, Members: members}, decodeString)
+	withPrefixes := func(objects, effects, members string) {
+		NewController(client, Prefixes{Objects: objects, Effects: effects, Members: members}, decodeString)
 	}
-	tests := map[string]func(){
-		"nil client":      func() { Source(nil, "/s/", decodeString) },
-		"empty prefix":    func() { Source(client, "", decodeString) },
-		"nil decode":      func() { Source[string](client, "/s/", nil) },
-		"nested prefixes": func() { withPrefixes("/s/", "/e/", "/s/m/") },
-		"equal prefixes":  func() { withPrefixes("/s/", "/s/", "/m/") },
-		"missing prefix":  func() { withPrefixes("/s/", "/e/", "") },
-		"nil reconcile":   func() { newTestController(client).Run(t.Context(), nil) },
-		"negative TTL": func() {
-			c := newTestController(client)
-			c.TTL = -time.Second
-			c.Run(t.Context(), succeed)
+	tests := []struct {
+		name string
+		call func()
+		want string
+	}{
+		{
+			name: "nil client",
+			call: func() { Source(nil, "/s/", decodeString) },
+			want: "etcd: nil client",
 		},
-		"negative Workers": func() {
-			c := newTestController(client)
-			c.Runner.Workers = -1
-			c.Run(t.Context(), succeed)
+		{
+			name: "empty prefix",
+			call: func() { Source(client, "", decodeString) },
+			want: "etcd: empty prefix",
 		},
-		"Process is set": func() {
-			c := newTestController(client)
-			c.Runner.Process = func(context.Context, string) error { return nil }
-			c.Run(t.Context(), succeed)
+		{
+			name: "nil decode",
+			call: func() { Source[string](client, "/s/", nil) },
+			want: "etcd: nil decode function",
+		},
+		{
+			name: "nested prefixes",
+			call: func() { withPrefixes("/s/", "/e/", "/s/m/") },
+			want: `etcd: prefix "/s/m/" begins with prefix "/s/"`,
+		},
+		{
+			name: "equal prefixes",
+			call: func() { withPrefixes("/s/", "/s/", "/m/") },
+			want: `etcd: prefix "/s/" begins with prefix "/s/"`,
+		},
+		{
+			name: "missing prefix",
+			call: func() { withPrefixes("/s/", "/e/", "") },
+			want: "etcd: empty prefix",
+		},
+		{
+			name: "nil reconcile",
+			call: func() { newTestController(client).Run(t.Context(), nil) },
+			want: "etcd: nil reconcile function",
+		},
+		{
+			name: "negative TTL",
+			call: func() {
+				c := newTestController(client)
+				c.TTL = -time.Second
+				c.Run(t.Context(), succeed)
+			},
+			want: "etcd: negative Controller.TTL",
+		},
+		{
+			name: "negative Workers",
+			call: func() {
+				c := newTestController(client)
+				c.Workers = -1
+				c.Run(t.Context(), succeed)
+			},
+			want: "etcd: negative Controller.Workers",
+		},
+		{
+			name: "negative MaxAttempts",
+			call: func() {
+				c := newTestController(client)
+				c.MaxAttempts = -1
+				c.Run(t.Context(), succeed)
+			},
+			want: "etcd: negative Controller.MaxAttempts",
 		},
 	}
-	for name, call := range tests {
-		t.Run(name, func(t *testing.T) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			defer func() {
-				const want = "typedqueue: "
-				if got := fmt.Sprint(recover()); !strings.HasPrefix(got, want) {
-					t.Errorf("panic = %q, want prefix %q", got, want)
+				if got := recover(); got != tt.want {
+					t.Errorf("panic = %v, want %s", got, tt.want)
 				}
 			}()
-			call()
+			tt.call()
 		})
 	}
 }

@@ -30,7 +30,7 @@ const (
 	logInterval = time.Minute
 )
 
-var errJoinTimeout = errors.New("typedqueue: joining took more than half the TTL")
+var errJoinTimeout = errors.New("etcd: joining took more than half the TTL")
 
 // A coordinator keeps a replica in the group for one call to Controller.Run.
 //
@@ -43,13 +43,13 @@ type coordinator struct {
 	ttl       time.Duration
 	logger    *slog.Logger
 	informers []typedqueue.Runnable
-	replica   *replica
+	shard     *shard
 
 	// session is the latest session. It is nil once its lease has been revoked.
 	session *concurrency.Session
 }
 
-// WaitSynced returns immediately, because the replica pauses the queue itself.
+// WaitSynced returns immediately, because the shard pauses the queue itself.
 func (c *coordinator) WaitSynced(context.Context) error {
 	return nil
 }
@@ -73,9 +73,9 @@ func (c *coordinator) Run(ctx context.Context) error {
 			return err
 		}
 		if lostAt.IsZero() {
-			c.logger.InfoContext(ctx, "typedqueue: etcd membership acquired", "member", m.name)
+			c.logger.InfoContext(ctx, "etcd: membership acquired", "member", m.name)
 		} else {
-			c.logger.InfoContext(ctx, "typedqueue: etcd membership restored; queue resumed",
+			c.logger.InfoContext(ctx, "etcd: membership restored; queue resumed",
 				"member", m.name, "downtime", time.Since(lostAt).Round(time.Millisecond))
 		}
 
@@ -85,8 +85,8 @@ func (c *coordinator) Run(ctx context.Context) error {
 		}
 
 		lostAt = time.Now()
-		c.replica.membershipsLost.Add(1)
-		c.logger.WarnContext(ctx, "typedqueue: etcd membership lost; queue paused",
+		c.shard.membershipsLost.Add(1)
+		c.logger.WarnContext(ctx, "etcd: membership lost; queue paused",
 			"member", m.name, "err", context.Cause(m.ctx))
 	}
 }
@@ -107,7 +107,7 @@ func (c *coordinator) joinWithRetry(ctx context.Context, limit *rate.Limiter) (*
 			return nil, err
 		}
 		sometimes.Do(func() {
-			c.logger.WarnContext(ctx, "typedqueue: no etcd membership; queue still paused",
+			c.logger.WarnContext(ctx, "etcd: no membership; queue still paused",
 				"since", since, "err", err)
 		})
 	}
@@ -148,7 +148,7 @@ func (c *coordinator) register(ctx context.Context, cancel context.CancelCauseFu
 		concurrency.WithContext(ctx),
 		concurrency.WithTTL(int(math.Ceil(c.ttl.Seconds()))))
 	if err != nil {
-		return nil, fmt.Errorf("typedqueue: open session: %w", err)
+		return nil, fmt.Errorf("etcd: open session: %w", err)
 	}
 	c.session = session
 	lease := session.Lease()
@@ -156,15 +156,15 @@ func (c *coordinator) register(ctx context.Context, cancel context.CancelCauseFu
 
 	// Listing in the same transaction starts the view exactly at the join.
 	recordKey := c.prefix + name
-	initial := c.replica.initialReport()
+	initial := c.shard.initialReport()
 	put := clientv3.OpPut(recordKey, initial.encode(), clientv3.WithLease(lease))
 	list := clientv3.OpGet(c.prefix, clientv3.WithPrefix())
 	resp, err := c.client.Txn(ctx).If(clientv3util.KeyMissing(recordKey)).Then(put, list).Commit()
 	if err != nil {
-		return nil, fmt.Errorf("typedqueue: create member record: %w", err)
+		return nil, fmt.Errorf("etcd: create member record: %w", err)
 	}
 	if !resp.Succeeded {
-		return nil, fmt.Errorf("typedqueue: member name %q is in use", name)
+		return nil, fmt.Errorf("etcd: member name %q is in use", name)
 	}
 
 	members := make(map[string]memberRecord)
@@ -176,10 +176,10 @@ func (c *coordinator) register(ctx context.Context, cancel context.CancelCauseFu
 		name:       name,
 		lease:      lease,
 		joinRev:    resp.Header.Revision,
+		joinReport: initial,
 		ctx:        ctx,
 		cancel:     cancel,
 		reportDue:  make(chan struct{}, 1),
-		lastReport: initial,
 		view:       newView(name, members, newPlacement),
 		deadline:   requestedAt.Add(c.ttl),
 	}
@@ -194,7 +194,7 @@ func (c *coordinator) memberName(kv *mvccpb.KeyValue) string {
 // leave lets the other members take over without waiting for the lease to expire.
 func (c *coordinator) leave(ctx context.Context) {
 	if err := c.closeSession(ctx); err != nil {
-		c.logger.WarnContext(ctx, "typedqueue: leaving the etcd lease to expire", "err", err)
+		c.logger.WarnContext(ctx, "etcd: leaving the lease to expire", "err", err)
 	}
 }
 
@@ -211,7 +211,7 @@ func (c *coordinator) closeSession(ctx context.Context) error {
 
 	_, err := c.client.Revoke(ctx, c.session.Lease())
 	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return fmt.Errorf("typedqueue: revoke lease: %w", err)
+		return fmt.Errorf("etcd: revoke lease: %w", err)
 	}
 	c.session = nil
 	return nil
@@ -219,11 +219,11 @@ func (c *coordinator) closeSession(ctx context.Context) error {
 
 // maintain lets the replica work under m, and returns when m has ended.
 func (c *coordinator) maintain(m *membership) {
-	c.replica.begin(m)
+	c.shard.begin(m)
 
 	var wg sync.WaitGroup
 	wg.Go(func() { c.watchMembers(m) })
-	wg.Go(func() { c.monitorLease(m) })
+	wg.Go(func() { c.monitorLease(m, c.session) })
 	wg.Go(func() { c.publishReports(m) })
 	wg.Wait()
 }
@@ -235,7 +235,7 @@ func (c *coordinator) watchMembers(m *membership) {
 	w := watcher{client: c.client, prefix: c.prefix, revision: m.joinRev}
 	err := w.run(m.ctx, func(events []*clientv3.Event) {
 		for _, event := range events {
-			c.replica.apply(m, change{
+			c.shard.apply(m, change{
 				revision: event.Kv.ModRevision,
 				name:     c.memberName(event.Kv),
 				deleted:  event.Type == clientv3.EventTypeDelete,
@@ -243,16 +243,15 @@ func (c *coordinator) watchMembers(m *membership) {
 			})
 		}
 	})
-	c.replica.end(m, err)
+	c.shard.end(m, err)
 }
 
 // monitorLease ends m when its session ends or its deadline passes.
 //
 // The session alone is not enough. A disconnected client ends it only some time
 // after the lease has expired, when another replica may already be at work.
-func (c *coordinator) monitorLease(m *membership) {
-	expire := func() { c.replica.end(m, errLeaseExpired) }
-	expiry := time.AfterFunc(c.replica.timeToLive(m), expire)
+func (c *coordinator) monitorLease(m *membership, session *concurrency.Session) {
+	expiry := time.AfterFunc(c.shard.timeToLive(m), func() { c.shard.end(m, errLeaseExpired) })
 	defer expiry.Stop()
 
 	interval := c.ttl / leaseChecksPerTTL
@@ -261,9 +260,11 @@ func (c *coordinator) monitorLease(m *membership) {
 		select {
 		case <-ticks:
 			c.checkLease(m, interval)
-			expiry.Reset(c.replica.timeToLive(m))
-		case <-c.session.Done():
-			expire()
+			expiry.Reset(c.shard.timeToLive(m))
+		case <-session.Done():
+			// The session derives from m.ctx, so it also ends whenever m does.
+			// At shutdown, the cause is the cancellation and not an expiry.
+			c.shard.end(m, cmp.Or(context.Cause(m.ctx), errLeaseExpired))
 			return
 		}
 	}
@@ -283,7 +284,7 @@ func (c *coordinator) checkLease(m *membership, timeout time.Duration) {
 
 	// A new leader adds extra time to a lease, which the next renewal takes away.
 	remaining := time.Duration(min(lease.TTL, lease.GrantedTTL)) * time.Second
-	c.replica.extendDeadline(m, requestedAt.Add(remaining))
+	c.shard.extendDeadline(m, requestedAt.Add(remaining))
 
 	// Advance idle watches to the current revision, so that they can resume after
 	// a reconnect despite compaction. If this fails, the next check tries again.
@@ -293,6 +294,7 @@ func (c *coordinator) checkLease(m *membership, timeout time.Duration) {
 // publishReports keeps the report in the member record up to date until m ends.
 func (c *coordinator) publishReports(m *membership) {
 	sometimes := rate.Sometimes{Interval: logInterval}
+	confirmed := m.joinReport // the latest report that etcd has confirmed
 	var retry <-chan time.Time
 	for {
 		select {
@@ -302,22 +304,31 @@ func (c *coordinator) publishReports(m *membership) {
 			return
 		}
 
-		if err := c.writeReport(m); err != nil && m.ctx.Err() == nil {
+		// After a failed write, the record may hold a newer report than confirmed.
+		// The comparison is still safe, because a report never changes back to an
+		// earlier one. Either its epoch advances, or it lists fewer keys.
+		next, changed := c.shard.nextReport(m, confirmed)
+		if !changed {
+			continue
+		}
+
+		written, err := c.writeReport(m, next)
+		if written {
+			confirmed = next
+		}
+		if err != nil && m.ctx.Err() == nil {
 			retry = time.After(retryInterval)
 			sometimes.Do(func() {
-				c.logger.WarnContext(m.ctx, "typedqueue: cannot update the member record", "err", err)
+				c.logger.WarnContext(m.ctx, "etcd: cannot update the member record", "err", err)
 			})
 		}
 	}
 }
 
-// writeReport writes m's report if it has changed.
-func (c *coordinator) writeReport(m *membership) error {
-	next, changed := c.replica.nextReport(m, m.lastReport)
-	if !changed {
-		return nil
-	}
-
+// writeReport writes next to m's record, and reports whether it did. If the record
+// is not at the expected revision, writeReport requests another attempt. If the
+// record is gone, it ends m.
+func (c *coordinator) writeReport(m *membership, next report) (written bool, err error) {
 	// The condition keeps a delayed request from overwriting a newer report.
 	recordKey := c.prefix + m.name
 	resp, err := c.client.Txn(m.ctx).
@@ -326,25 +337,22 @@ func (c *coordinator) writeReport(m *membership) error {
 		Else(clientv3.OpGet(recordKey)).
 		Commit()
 	if err != nil {
-		return err
+		return false, err
 	}
 	if resp.Succeeded {
-		m.lastReport = next
 		m.reportRev.Store(resp.Header.Revision)
-		return nil
+		return true, nil
 	}
 
 	kvs := resp.Responses[0].GetResponseRange().Kvs
 	if len(kvs) == 0 || kvs[0].CreateRevision != m.joinRev {
-		c.replica.end(m, errRecordDeleted)
-		return nil
+		c.shard.end(m, errRecordDeleted)
+		return false, nil
 	}
 
 	// An earlier write took effect although it returned an error. Try again at
-	// its revision. The outdated m.lastReport cannot suppress that attempt: epochs
-	// only advance, and within one the reported keys only shrink, so a report
-	// never changes back.
+	// its revision.
 	m.reportRev.Store(kvs[0].ModRevision)
 	m.requestReport()
-	return nil
+	return false, nil
 }

@@ -25,7 +25,7 @@ func ExampleController() {
 	}
 	defer client.Close()
 
-	prefixes := etcd.Prefixes{Source: "/words/", Effects: "/uppercase/", Members: "/members/"}
+	prefixes := etcd.Prefixes{Objects: "/words/", Effects: "/uppercase/", Members: "/members/"}
 	decode := func(value []byte) (string, error) { return string(value), nil }
 	c := etcd.NewController(client, prefixes, decode)
 

@@ -188,7 +188,9 @@ func (v *view) blocked(key string) bool {
 	return false
 }
 
-// mayHold reports whether the named member fails either condition for key.
+// mayHold reports whether the named member may hold key: either its latest
+// report lists the key, or it has owned the key in the epoch of that report or
+// a later one.
 func (v *view) mayHold(name string, record memberRecord, key string) bool {
 	if record.holds.Contains(key) {
 		return true

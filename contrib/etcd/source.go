@@ -66,11 +66,11 @@ type DecodeFunc[V any] func(value []byte) (V, error)
 func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) typedqueue.Source[Object[V]] {
 	switch {
 	case client == nil:
-		panic("typedqueue: nil etcd client")
+		panic("etcd: nil client")
 	case prefix == "":
-		panic("typedqueue: empty prefix")
+		panic("etcd: empty prefix")
 	case decode == nil:
-		panic("typedqueue: nil decode function")
+		panic("etcd: nil decode function")
 	}
 	s := &source[V]{client: client, prefix: prefix, decode: decode}
 	return s.run
@@ -108,7 +108,7 @@ func (s *source[V]) waitReachable(ctx context.Context) error {
 func (s *source[V]) listAndWatch(ctx context.Context, sink typedqueue.Sink[Object[V]]) error {
 	objs, revision, err := s.list(ctx)
 	if err != nil {
-		return fmt.Errorf("typedqueue: list %q: %w", s.prefix, err)
+		return fmt.Errorf("etcd: list %q: %w", s.prefix, err)
 	}
 	sink.Replace(objs)
 
@@ -186,7 +186,7 @@ type watcher struct {
 func (w *watcher) run(ctx context.Context, handle func([]*clientv3.Event)) error {
 	for {
 		if err := w.watch(ctx, handle); !errors.Is(err, rpctypes.ErrNoLeader) {
-			return fmt.Errorf("typedqueue: watch %q: %w", w.prefix, err)
+			return fmt.Errorf("etcd: watch %q: %w", w.prefix, err)
 		}
 		select {
 		case <-time.After(retryInterval):

@@ -12,11 +12,11 @@ import (
 var (
 	// ErrFenced reports that another replica may own the key, because this one
 	// has lost its membership or the task has ended.
-	ErrFenced = errors.New("typedqueue: task is fenced")
+	ErrFenced = errors.New("etcd: task is fenced")
 
 	// ErrStale reports that Task.Object is not the current version of the
 	// object. It may have been out of date already when the task began.
-	ErrStale = errors.New("typedqueue: object has changed")
+	ErrStale = errors.New("etcd: object has changed")
 )
 
 // A Task is one attempt to reconcile a key. It ends when the reconcile function
@@ -60,7 +60,7 @@ func (t *Task[V]) EffectKey() string {
 	return t.prefixes.Effects + t.Key
 }
 
-func (t *Task[V]) objectKey() string { return t.prefixes.Source + t.Key }
+func (t *Task[V]) objectKey() string { return t.prefixes.Objects + t.Key }
 func (t *Task[V]) recordKey() string { return t.prefixes.Members + t.Member }
 
 // Commit executes ops in one transaction, provided that the replica is still a
@@ -72,8 +72,12 @@ func (t *Task[V]) recordKey() string { return t.prefixes.Members + t.Member }
 // executed or may still be on its way to etcd. It can then take effect after a
 // later task of this replica, but never once another replica has taken over.
 func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
-	// To hand the key off, the replica must write a report after the task has
-	// ended. So a revision of its record from before the end fences the commit.
+	// A handoff rewrites the member record, and happens only after the task has
+	// ended. Requiring a revision of the record that was read while the task was
+	// running therefore makes etcd reject a commit that arrives after the handoff.
+	//
+	// The revision must be read before ended is checked. In the other order, the
+	// task could end in between, and the revision could be that of the handoff.
 	reportRev := t.membership.reportRev.Load()
 	for !t.ended.Load() {
 		noNewReport := clientv3.Compare(clientv3.ModRevision(t.recordKey()), "=", reportRev)
@@ -83,7 +87,7 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 			Else(clientv3.OpGet(t.recordKey(), clientv3.WithKeysOnly())).
 			Commit()
 		if err != nil {
-			return nil, fmt.Errorf("typedqueue: commit %q: %w", t.Key, err)
+			return nil, fmt.Errorf("etcd: commit %q: %w", t.Key, err)
 		}
 		if resp.Succeeded {
 			return resp, nil

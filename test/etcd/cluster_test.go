@@ -19,7 +19,7 @@ import (
 	"example.com/typedqueue/contrib/etcd"
 )
 
-var prefixes = etcd.Prefixes{Source: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
+var prefixes = etcd.Prefixes{Objects: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
 
 // A node is an etcd server. Clients and peers reach it through proxies, so it
 // keeps its addresses across a restart without having to reclaim a port.
@@ -228,7 +228,7 @@ func (c *cluster) putObjects(n int, value string) {
 	c.t.Helper()
 	var ops []clientv3.Op
 	for i := range n {
-		ops = append(ops, clientv3.OpPut(prefixes.Source+objectKey(i), value))
+		ops = append(ops, clientv3.OpPut(prefixes.Objects+objectKey(i), value))
 	}
 	for chunk := range slices.Chunk(ops, int(embed.DefaultMaxTxnOps)) {
 		c.do(chunk...)
@@ -248,7 +248,7 @@ func (c *cluster) writeRandomly(random *rand.Rand, n int) {
 func randomOps(random *rand.Rand, n int) []clientv3.Op {
 	var ops []clientv3.Op
 	for _, i := range random.Perm(n)[:1+random.IntN(3)] {
-		key := prefixes.Source + objectKey(i)
+		key := prefixes.Objects + objectKey(i)
 		if random.IntN(3) == 0 {
 			ops = append(ops, clientv3.OpDelete(key))
 		} else {

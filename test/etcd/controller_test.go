@@ -96,7 +96,7 @@ func TestDelayedCommitFailsAfterHandoff(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	key := keyOwnedBy("b", []string{"a", "b"})
-	c.put(prefixes.Source+key, "x")
+	c.put(prefixes.Objects+key, "x")
 
 	// A transaction that uses slowCtx is held up on its way to etcd.
 	slowCtx, cancel := context.WithCancel(t.Context())
@@ -155,7 +155,7 @@ func TestCommitSucceedsDuringGracePeriod(t *testing.T) {
 	c := startCluster(t, 1)
 	c.putObjects(1, "x")
 	r := newReplica(t, c.client, "a")
-	r.Runner.GracePeriod = waitTimeout
+	r.GracePeriod = waitTimeout
 
 	runCtx, stop := context.WithTimeout(t.Context(), waitTimeout)
 	defer stop()
@@ -204,10 +204,10 @@ func (w delayedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 
 func TestLateEffectTriggersAnotherTask(t *testing.T) {
 	t.Parallel()
-	sourceKey, effectKey := prefixes.Source+"key", prefixes.Effects+"key"
+	orderKey, effectKey := prefixes.Objects+"key", prefixes.Effects+"key"
 	c := startCluster(t, 1)
 	c.put(effectKey, "x")
-	c.put(sourceKey, "y")
+	c.put(orderKey, "y")
 
 	watchEffects := make(chan struct{})
 	client := c.newClient()
@@ -225,7 +225,7 @@ func TestLateEffectTriggersAnotherTask(t *testing.T) {
 	c.waitForValue(effectKey, "y")
 
 	// The replica's cached effect is still x, so it finds nothing to do.
-	c.put(sourceKey, "x")
+	c.put(orderKey, "x")
 	receive(t, "a task that writes nothing", skipped)
 
 	close(watchEffects)
@@ -238,7 +238,7 @@ func TestMalformedObjectIsDiscardedUntilItChanges(t *testing.T) {
 	c.putObjects(1, malformed)
 	failures := make(chan typedqueue.Failure[string], 10)
 	r := newReplica(t, c.client, "a")
-	r.Runner.OnFailure = func(f typedqueue.Failure[string]) { failures <- f }
+	r.OnFailure = func(f typedqueue.Failure[string]) { failures <- f }
 	r.start(t, writeEffect)
 
 	if got := receive(t, "a failure", failures); !got.Discarded || !errors.Is(got.Err, errMalformed) {

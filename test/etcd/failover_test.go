@@ -130,7 +130,7 @@ func (c *cluster) waitForMembers(sortedNames ...string) {
 // stall returns once the named replica is stalled in a task for key.
 func (c *cluster) stall(name, key string) {
 	c.t.Helper()
-	c.put(prefixes.Source+key, name)
+	c.put(prefixes.Objects+key, name)
 	c.waitForValue(statusPrefix+name, statusStalled)
 }
 
@@ -139,7 +139,7 @@ func (c *cluster) stall(name, key string) {
 func (c *cluster) updateUntilWrittenBy(name, key string) {
 	c.t.Helper()
 	waitFor(c.t, "writer of "+key, name, func() string {
-		revision := c.put(prefixes.Source+key, "x")
+		revision := c.put(prefixes.Objects+key, "x")
 		waitFor(c.t, "revision of "+key, revision, func() int64 { return c.effectOf(key).Revision })
 		return c.effectOf(key).Member
 	})
@@ -168,7 +168,7 @@ func runChild(endpoint, name string) error {
 	controller := etcd.NewController(client, prefixes, decode)
 	controller.Name = name
 	controller.TTL = shortTTL
-	controller.Runner.Workers = numWorkers
+	controller.Workers = numWorkers
 
 	c := child{client: client}
 	return controller.Run(context.Background(), c.reconcile)
@@ -247,7 +247,7 @@ func auditHistory(c *cluster) int {
 		lastEpoch: make(map[string]int64),
 	}
 	handlers := map[string]func(key string, event *clientv3.Event){
-		prefixes.Source:  a.objectChanged,
+		prefixes.Objects: a.objectChanged,
 		prefixes.Members: a.memberChanged,
 		prefixes.Effects: a.effectChanged,
 		runningPrefix:    a.taskChanged,

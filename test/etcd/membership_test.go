@@ -35,7 +35,7 @@ func TestEveryKeyHasOneOwner(t *testing.T) {
 	c.waitReconciled()
 
 	owned := make(map[string]int)
-	for key := range c.list(prefixes.Source) {
+	for key := range c.list(prefixes.Objects) {
 		owner := etcd.OwnerOf(key, founder.Members())
 		owned[owner]++
 		for _, r := range []*replica{founder, leaver, joiner} {
@@ -61,7 +61,7 @@ func TestHandoffWaitsOnlyForRunningTask(t *testing.T) {
 		return writeEffect(ctx, task)
 	})
 
-	c.put(prefixes.Source+slowKey, "x")
+	c.put(prefixes.Objects+slowKey, "x")
 	a := c.startReplica("a", reconcile)
 	slowTask := nextTask()
 
@@ -150,7 +150,7 @@ func TestDeletionSurvivesLossOfOwner(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	key := keyOwnedBy("a", []string{"a", "b"})
-	c.put(prefixes.Source+key, "x")
+	c.put(prefixes.Objects+key, "x")
 
 	manual, nextTask := manualTasks(t)
 	client, network := c.newProxiedClient()
@@ -165,7 +165,7 @@ func TestDeletionSurvivesLossOfOwner(t *testing.T) {
 	waitForGroup(t, a, b)
 	c.waitReconciled()
 
-	c.delete(prefixes.Source + key)
+	c.delete(prefixes.Objects + key)
 	deletion := nextTask()
 	network.disconnect()
 	c.revoke(deletion.Lease)

@@ -51,9 +51,9 @@ func TestOutageIsVisible(t *testing.T) {
 	c.nodes[0].stop()
 	markStopped()
 
-	r.log.waitFor("etcd membership lost; queue paused")
-	r.log.waitFor("no response from etcd at " + c.addr())
-	waitFor(t, "Stats during the outage", etcd.Stats{Lost: 1}, r.Stats)
+	r.log.waitFor("etcd: membership lost; queue paused")
+	r.log.waitFor("no response from " + c.addr())
+	waitFor(t, "Stats during the outage", etcd.Stats{MembershipsLost: 1}, r.Stats)
 	waitForMetrics(t, registry, map[string]float64{
 		"workqueue_paused":          1,
 		"workqueue_depth":           numOrders - shippedBefore,
@@ -64,9 +64,9 @@ func TestOutageIsVisible(t *testing.T) {
 	}
 
 	c.nodes[0].start(t)
-	r.log.waitFor("etcd membership restored; queue resumed")
+	r.log.waitFor("etcd: membership restored; queue resumed")
 	c.waitReconciled()
-	waitFor(t, "Stats after the outage", etcd.Stats{Members: 1, Owned: numOrders, Lost: 1}, r.Stats)
+	waitFor(t, "Stats after the outage", etcd.Stats{Members: 1, Owned: numOrders, MembershipsLost: 1}, r.Stats)
 	waitForMetrics(t, registry, map[string]float64{"workqueue_paused": 0, "workqueue_depth": 0})
 	if html := render(t, &page); strings.Contains(html, pausedNotice) {
 		t.Errorf("page after the outage still has %q:\n%s", pausedNotice, html)

@@ -78,7 +78,7 @@ func (c *cluster) waitReconciled(excluded ...string) {
 	c.t.Helper()
 	retry(c.t, func() error {
 		want := make(map[string]int64)
-		for key, obj := range c.list(prefixes.Source) {
+		for key, obj := range c.list(prefixes.Objects) {
 			if !slices.Contains(excluded, key) {
 				want[key] = obj.Revision
 			}
@@ -119,8 +119,8 @@ func newReplica(t *testing.T, client *clientv3.Client, name string) *replica {
 	r := &replica{Controller: etcd.NewController(client, prefixes, decode), log: &logRecorder{t: t}}
 	r.Name = name
 	r.TTL = longTTL
-	r.Runner.Workers = numWorkers
-	r.Runner.Logger = r.log.logger()
+	r.Workers = numWorkers
+	r.Logger = r.log.logger()
 	return r
 }
 

@@ -30,7 +30,7 @@ func decode(value []byte) (string, error) {
 	return string(value), nil
 }
 
-// A mirror is a running informer for prefixes.Source.
+// A mirror is a running informer for prefixes.Objects.
 type mirror struct {
 	store *typedqueue.Store[string, object]
 	lists atomic.Int64
@@ -40,7 +40,7 @@ type mirror struct {
 // to an older revision.
 func startMirror(t *testing.T, client *clientv3.Client) *mirror {
 	m := new(mirror)
-	source := etcd.Source(client, prefixes.Source, decode)
+	source := etcd.Source(client, prefixes.Objects, decode)
 	counted := func(ctx context.Context, sink typedqueue.Sink[object]) error {
 		return source(ctx, countingSink{Sink: sink, lists: &m.lists})
 	}
@@ -63,7 +63,7 @@ func startMirror(t *testing.T, client *clientv3.Client) *mirror {
 func (m *mirror) waitInSync(c *cluster) {
 	c.t.Helper()
 	retry(c.t, func() error {
-		return compare("store", c.list(prefixes.Source), maps.Collect(m.store.All()))
+		return compare("store", c.list(prefixes.Objects), maps.Collect(m.store.All()))
 	})
 }
 
@@ -82,14 +82,14 @@ func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	c.putObjects(10, "old")
-	c.put(clientv3.GetPrefixRangeEnd(prefixes.Source), "just outside the prefix")
+	c.put(clientv3.GetPrefixRangeEnd(prefixes.Objects), "just outside the prefix")
 	client, network := c.newProxiedClient()
 	m := startMirror(t, client)
 	m.waitInSync(c)
 
 	network.disconnect()
-	c.delete(prefixes.Source + objectKey(1))
-	c.put(prefixes.Source+objectKey(2), "new")
+	c.delete(prefixes.Objects + objectKey(1))
+	c.put(prefixes.Objects+objectKey(2), "new")
 	network.connect(c.addr())
 	m.waitInSync(c)
 	if got := m.lists.Load(); got != 1 {
@@ -97,9 +97,9 @@ func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
 	}
 
 	network.disconnect()
-	c.delete(prefixes.Source + objectKey(3))
-	c.delete(prefixes.Source + objectKey(4))
-	c.put(prefixes.Source+objectKey(4), "recreated")
+	c.delete(prefixes.Objects + objectKey(3))
+	c.delete(prefixes.Objects + objectKey(4))
+	c.put(prefixes.Objects+objectKey(4), "recreated")
 	c.compact()
 	network.connect(c.addr())
 	m.waitInSync(c)
@@ -135,8 +135,8 @@ func TestSourceMissesNoWriteDuringList(t *testing.T) {
 	m := startMirror(t, client)
 
 	receive(t, "the first page", firstPage)
-	listed := prefixes.Source + objectKey(0)
-	notYetListed := prefixes.Source + objectKey(numObjects-1)
+	listed := prefixes.Objects + objectKey(0)
+	notYetListed := prefixes.Objects + objectKey(numObjects-1)
 	c.put(listed, "new")
 	c.put(notYetListed, "new")
 	c.delete(notYetListed)
@@ -148,8 +148,8 @@ func TestSourceMissesNoWriteDuringList(t *testing.T) {
 func TestSourceReportsDecodeErrorsPerObject(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
-	c.put(prefixes.Source+"a", malformed)
-	c.put(prefixes.Source+"b", "valid")
+	c.put(prefixes.Objects+"a", malformed)
+	c.put(prefixes.Objects+"b", "valid")
 	m := startMirror(t, c.client)
 	isMalformed := func() map[string]bool {
 		result := make(map[string]bool)
@@ -160,11 +160,11 @@ func TestSourceReportsDecodeErrorsPerObject(t *testing.T) {
 	}
 	waitFor(t, "after the list", map[string]bool{"a": true, "b": false}, isMalformed)
 
-	c.put(prefixes.Source+"a", "valid")
-	c.put(prefixes.Source+"b", malformed)
+	c.put(prefixes.Objects+"a", "valid")
+	c.put(prefixes.Objects+"b", malformed)
 	waitFor(t, "after updates", map[string]bool{"a": false, "b": true}, isMalformed)
 
-	c.delete(prefixes.Source + "b")
+	c.delete(prefixes.Objects + "b")
 	m.waitInSync(c)
 }
 

@@ -32,14 +32,14 @@ func keyOwnedBy(name string) string {
 	panic("no key for " + name)
 }
 
-func newTestReplica() *replica {
+func newTestShard() *shard {
 	keys := func() typedqueue.Set[string] { return typedqueue.SetOf(selfKey, peerKey) }
 	priority := func(string) int { return backgroundPriority }
-	return newReplica(new(typedqueue.RateLimitingQueue[string]), keys, priority)
+	return newShard(new(typedqueue.RateLimitingQueue[string]), keys, priority)
 }
 
-// joinAlone makes r the only member.
-func joinAlone(t *testing.T, r *replica) *membership {
+// joinAlone makes s the only member.
+func joinAlone(t *testing.T, s *shard) *membership {
 	members := map[string]memberRecord{"self": {joinRev: selfJoinRev}}
 	m := &membership{
 		name:      "self",
@@ -49,7 +49,7 @@ func joinAlone(t *testing.T, r *replica) *membership {
 		deadline:  time.Now().Add(time.Hour),
 	}
 	m.ctx, m.cancel = context.WithCancelCause(t.Context())
-	r.begin(m)
+	s.begin(m)
 	return m
 }
 
@@ -59,112 +59,112 @@ func peerReport(revision int64, keys ...string) change {
 	return change{revision: revision, name: "peer", record: parseMemberRecord(peerJoinRev, []byte(value))}
 }
 
-// checkDequeued empties r's queue and checks what it delivered, in any order.
-func checkDequeued(t *testing.T, r *replica, want ...string) {
+// checkDequeued empties s's queue and checks what it delivered, in any order.
+func checkDequeued(t *testing.T, s *shard, want ...string) {
 	t.Helper()
 	got := typedqueue.SetOf[string]()
-	for key, ok := r.queue.TryGet(); ok; key, ok = r.queue.TryGet() {
+	for key, ok := s.queue.TryGet(); ok; key, ok = s.queue.TryGet() {
 		got.Insert(key)
-		r.queue.Done(key)
+		s.queue.Done(key)
 	}
 	if diff := cmp.Diff(typedqueue.SetOf(want...), got); diff != "" {
 		t.Errorf("dequeued keys (-want +got):\n%s", diff)
 	}
 }
 
-func checkAcquire(t *testing.T, r *replica, key string, want error) {
+func checkAcquire(t *testing.T, s *shard, key string, want error) {
 	t.Helper()
-	if _, _, err := r.acquire(key); !errors.Is(err, want) {
+	if _, _, err := s.acquire(key); !errors.Is(err, want) {
 		t.Fatalf("acquire(%q) = %v, want %v", key, err, want)
 	}
 }
 
 func TestQueueIsPausedWithoutMembership(t *testing.T) {
-	r := newTestReplica()
+	s := newTestShard()
 	checkPaused := func(when string, want bool) {
 		t.Helper()
-		if got := r.queue.Stats().Paused; got != want {
+		if got := s.queue.Stats().Paused; got != want {
 			t.Errorf("%s: Paused = %t, want %t", when, got, want)
 		}
 	}
 	checkPaused("before joining", true)
 
-	first := joinAlone(t, r)
+	first := joinAlone(t, s)
 	checkPaused("after joining", false)
 
-	r.end(first, errLeaseExpired)
+	s.end(first, errLeaseExpired)
 	checkPaused("after losing the lease", true)
 
-	joinAlone(t, r)
+	joinAlone(t, s)
 	checkPaused("after rejoining", false)
 
-	r.end(first, errLeaseExpired)
+	s.end(first, errLeaseExpired)
 	checkPaused("after ending the old membership again", false)
 }
 
-func TestReplicaEnqueuesGainedKeys(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	checkDequeued(t, r, selfKey, peerKey)
+func TestShardEnqueuesGainedKeys(t *testing.T) {
+	s := newTestShard()
+	m := joinAlone(t, s)
+	checkDequeued(t, s, selfKey, peerKey)
 
-	r.apply(m, peerReport(peerJoinRev))
-	checkDequeued(t, r)
+	s.apply(m, peerReport(peerJoinRev))
+	checkDequeued(t, s)
 
-	r.apply(m, change{revision: peerJoinRev + 1, name: "peer", deleted: true})
-	checkDequeued(t, r, peerKey)
+	s.apply(m, change{revision: peerJoinRev + 1, name: "peer", deleted: true})
+	checkDequeued(t, s, peerKey)
 
-	r.end(m, errLeaseExpired)
-	joinAlone(t, r)
-	checkDequeued(t, r, selfKey, peerKey)
+	s.end(m, errLeaseExpired)
+	joinAlone(t, s)
+	checkDequeued(t, s, selfKey, peerKey)
 }
 
 func TestBlockedKeyIsEnqueuedAfterHandoff(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinRev, selfKey))
-	checkAcquire(t, r, selfKey, errBlocked)
-	checkDequeued(t, r, peerKey)
+	s := newTestShard()
+	m := joinAlone(t, s)
+	s.apply(m, peerReport(peerJoinRev, selfKey))
+	checkAcquire(t, s, selfKey, errBlocked)
+	checkDequeued(t, s, peerKey)
 
-	r.apply(m, peerReport(peerJoinRev+1))
-	checkDequeued(t, r, selfKey)
-	if _, epoch, err := r.acquire(selfKey); epoch != peerJoinRev || err != nil {
+	s.apply(m, peerReport(peerJoinRev+1))
+	checkDequeued(t, s, selfKey)
+	if _, epoch, err := s.acquire(selfKey); epoch != peerJoinRev || err != nil {
 		t.Errorf("acquire = epoch %d, %v; want epoch %d, nil", epoch, err, peerJoinRev)
 	}
 }
 
 func TestBlockedKeyReturnsToBacklogWhenMembershipEnds(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinRev, selfKey))
-	checkAcquire(t, r, selfKey, errBlocked)
-	checkDequeued(t, r, peerKey)
+	s := newTestShard()
+	m := joinAlone(t, s)
+	s.apply(m, peerReport(peerJoinRev, selfKey))
+	checkAcquire(t, s, selfKey, errBlocked)
+	checkDequeued(t, s, peerKey)
 
-	r.end(m, errLeaseExpired)
-	if ready, blocked := r.queue.Len(), r.numBlocked(); ready != 1 || blocked != 0 {
+	s.end(m, errLeaseExpired)
+	if ready, blocked := s.queue.Len(), s.numBlocked(); ready != 1 || blocked != 0 {
 		t.Errorf("%d keys are ready and %d blocked, want 1 and 0", ready, blocked)
 	}
 }
 
 func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	r.apply(m, peerReport(peerJoinRev, selfKey))
-	checkAcquire(t, r, selfKey, errBlocked)
-	r.apply(m, peerReport(peerJoinRev+1))
+	s := newTestShard()
+	m := joinAlone(t, s)
+	s.apply(m, peerReport(peerJoinRev, selfKey))
+	checkAcquire(t, s, selfKey, errBlocked)
+	s.apply(m, peerReport(peerJoinRev+1))
 
 	const want = "changed"
-	r.queue.Add(want)
-	if got, _ := r.queue.TryGet(); got != want {
+	s.queue.Add(want)
+	if got, _ := s.queue.TryGet(); got != want {
 		t.Errorf("first key = %q, want %q", got, want)
 	}
 }
 
 func TestMalformedReportBlocksKeys(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
+	s := newTestShard()
+	m := joinAlone(t, s)
 	peer := parseMemberRecord(peerJoinRev, []byte("not JSON"))
-	r.apply(m, change{revision: peerJoinRev, name: "peer", record: peer})
-	checkAcquire(t, r, selfKey, errBlocked)
+	s.apply(m, change{revision: peerJoinRev, name: "peer", record: peer})
+	checkAcquire(t, s, selfKey, errBlocked)
 }
 
 func TestPassedDeadlineEndsMembership(t *testing.T) {
@@ -172,54 +172,54 @@ func TestPassedDeadlineEndsMembership(t *testing.T) {
 	deadlines := map[string]time.Time{"both clocks": past, "wall clock": past.Round(0)}
 	for name, deadline := range deadlines {
 		t.Run(name, func(t *testing.T) {
-			r := newTestReplica()
-			m := joinAlone(t, r)
+			s := newTestShard()
+			m := joinAlone(t, s)
 			m.deadline = deadline
-			checkAcquire(t, r, selfKey, errNotMember)
+			checkAcquire(t, s, selfKey, errNotMember)
 			if got := context.Cause(m.ctx); !errors.Is(got, errLeaseExpired) {
 				t.Errorf("membership ended with %v, want %v", got, errLeaseExpired)
 			}
 
 			// A late confirmation does not revive it.
-			r.extendDeadline(m, time.Now().Add(time.Hour))
-			checkAcquire(t, r, selfKey, errNotMember)
+			s.extendDeadline(m, time.Now().Add(time.Hour))
+			checkAcquire(t, s, selfKey, errNotMember)
 		})
 	}
 }
 
 func TestDeletedMemberRecordEndsMembership(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	r.apply(m, change{revision: selfJoinRev + 1, name: "self", deleted: true})
+	s := newTestShard()
+	m := joinAlone(t, s)
+	s.apply(m, change{revision: selfJoinRev + 1, name: "self", deleted: true})
 	if got := context.Cause(m.ctx); !errors.Is(got, errRecordDeleted) {
 		t.Errorf("membership ended with %v, want %v", got, errRecordDeleted)
 	}
 }
 
-func TestReplicaReportsMovedKeyUntilReleased(t *testing.T) {
-	r := newTestReplica()
-	m := joinAlone(t, r)
-	published := []report{r.initialReport()}
+func TestShardReportsMovedKeyUntilReleased(t *testing.T) {
+	s := newTestShard()
+	m := joinAlone(t, s)
+	published := []report{s.initialReport()}
 	publishIfDue := func() {
 		select {
 		case <-m.reportDue:
-			if next, changed := r.nextReport(m, published[len(published)-1]); changed {
+			if next, changed := s.nextReport(m, published[len(published)-1]); changed {
 				published = append(published, next)
 			}
 		default:
 		}
 	}
 
-	checkAcquire(t, r, peerKey, nil)
+	checkAcquire(t, s, peerKey, nil)
 	publishIfDue() // nothing to report: self still owns the key
 
-	r.apply(m, peerReport(peerJoinRev))
+	s.apply(m, peerReport(peerJoinRev))
 	publishIfDue()
 
 	m.requestReport()
 	publishIfDue() // nothing has changed
 
-	r.release(peerKey)
+	s.release(peerKey)
 	publishIfDue()
 
 	want := []report{
