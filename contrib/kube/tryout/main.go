@@ -11,7 +11,7 @@
 // queues with RetryOnAdd set. A queue that is configured with a custom clock or
 // a custom underlying queue remains client-go's. After the tests, tryout prints
 // how many queues of each kind they created. Its exit status is that of the go
-// command.
+// command. It passes -count=1 to go test, since cached tests create no queues.
 //
 // Run "tryout -help" for the flags.
 package main

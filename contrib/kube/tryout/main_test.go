@@ -162,6 +162,19 @@ func TestExitStatusIsThatOfGoTest(t *testing.T) {
 	checkRun(t, tryoutCommand(t, dir, "-count=many", "."), 2, "-count")
 }
 
+// A module has no checksum for the contents of a dependency that it does not
+// import, so tryout has to download that dependency.
+func TestDownloadDoesNotModifyModule(t *testing.T) {
+	dir := newModule(t, "failing")
+	sumFile := filepath.Join(dir, "go.sum")
+	sums, err := os.ReadFile(sumFile)
+	must(t, err)
+	contentsSum := regexp.MustCompile(controllerRuntimePath + ` v[0-9.]+ h1:.*\n`)
+	must(t, os.WriteFile(sumFile, contentsSum.ReplaceAll(sums, nil), 0o666))
+
+	checkRun(t, tryoutCommand(t, dir, "-run=^$", "."), 0)
+}
+
 func TestInterruptRemovesTemporaryFiles(t *testing.T) {
 	cmd := tryoutCommand(t, newModule(t, "blocking"), "-v", ".")
 	stdout, err := cmd.StdoutPipe()

@@ -38,7 +38,7 @@ type project struct {
 type module struct {
 	Path    string
 	Version string
-	Dir     string
+	Dir     string // empty if the module has to be downloaded
 	Replace *module
 }
 
@@ -71,8 +71,8 @@ func loadProject(ctx context.Context) (*project, error) {
 	return p, nil
 }
 
-// loadModule returns the dependency with the given path, downloading it if
-// necessary. It returns an error if the dependency cannot be patched.
+// loadModule returns the dependency with the given path. It returns an error if
+// the dependency cannot be patched.
 func loadModule(ctx context.Context, path string) (module, error) {
 	var m module
 	if err := goJSON(ctx, &m, "list", "-mod=readonly", "-m", "-e", "-json", path); err != nil {
@@ -84,17 +84,18 @@ func loadModule(ctx context.Context, path string) (module, error) {
 	if err := m.checkSupported(); err != nil {
 		return module{}, err
 	}
-	if m.Dir != "" {
-		return m, nil
-	}
+	return m, nil
+}
 
+// download downloads m and sets m.Dir. The go command may update the main
+// module's go.mod and go.sum as it does so, so modfile must name a copy.
+func (m *module) download(ctx context.Context, modfile string) error {
 	// Download without -json first, so that the go command prints any error.
-	query := path + "@" + m.Version
-	if err := goCommand(ctx, "mod", "download", query).Run(); err != nil {
-		return module{}, err
+	query := m.Path + "@" + m.Version
+	if err := goCommand(ctx, "mod", "download", "-modfile="+modfile, query).Run(); err != nil {
+		return err
 	}
-	err := goJSON(ctx, &m, "mod", "download", "-json", query)
-	return m, err
+	return goJSON(ctx, m, "mod", "download", "-modfile="+modfile, "-json", query)
 }
 
 // checkSupported returns an error unless the patches fit m.
@@ -133,6 +134,11 @@ func (p *project) writeModfile(ctx context.Context, dir, typedqueueDir string) (
 		"-replace=" + typedqueuePath + "=" + typedqueueDir,
 	}
 	for _, m := range p.deps {
+		if m.Dir == "" {
+			if err := m.download(ctx, modfile); err != nil {
+				return "", err
+			}
+		}
 		patchedDir, err := patchModule(m)
 		if err != nil {
 			return "", err
