@@ -24,7 +24,7 @@ var priorityQueues = pair[constructor[priorityQueue]]{
 		return q
 	},
 	typedqueue: func(t *testing.T) priorityQueue {
-		q := kube.NewPriorityQueue("test", newLimiter())
+		q := kube.NewPriorityQueue("test", newLimiter(), nil)
 		t.Cleanup(q.ShutDown)
 		return q
 	},

@@ -1,11 +1,11 @@
 // Package kube connects typedqueue to client-go and controller-runtime.
 //
 // For controller-runtime, [NewQueue] replaces the queue of one controller, and
-// [Manager] replaces the queues of all of them.
+// [WrapManager] replaces the queues of a manager's standard controllers.
 //
 // For client-go, no adapter is needed: typedqueue's work queues and rate
 // limiters already implement the interfaces of package workqueue. [Source] and
-// [Key] let a [typedqueue.Informer] watch Kubernetes objects, and
+// [KeyOf] let a [typedqueue.Informer] watch Kubernetes objects, and
 // [WaitForWrite] waits for it to observe a write.
 //
 // [ReportMetrics] sends a typedqueue queue's metrics to a client-go metrics

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/controller"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
+	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
 )
 
@@ -106,11 +107,12 @@ func TestBuilderAcceptsNewQueue(t *testing.T) {
 func newFairQueue(
 	name string, limiter workqueue.TypedRateLimiter[reconcile.Request],
 ) workqueue.TypedRateLimitingInterface[reconcile.Request] {
-	q := kube.NewPriorityQueue(name, limiter)
-	q.MinInterval = time.Second
-	q.GroupBy = func(req reconcile.Request) string { return req.Namespace }
-	q.MaxPerGroup = 2
-	return q
+	configure := func(q *typedqueue.RateLimitingQueue[reconcile.Request]) {
+		q.MinInterval = time.Second
+		q.GroupBy = func(req reconcile.Request) string { return req.Namespace }
+		q.MaxPerGroup = 2
+	}
+	return kube.NewPriorityQueue(name, limiter, configure)
 }
 
 func TestFairQueueSpacesAttempts(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 // Controller-runtime adds the initial list with a low priority, so an object
 // that changes overtakes the others.
 func ExampleNewPriorityQueue() {
-	q := kube.NewPriorityQueue("pods", workqueue.DefaultTypedControllerRateLimiter[string]())
+	q := kube.NewPriorityQueue("pods", workqueue.DefaultTypedControllerRateLimiter[string](), nil)
 	defer q.ShutDown()
 
 	initialList := priorityqueue.AddOpts{Priority: ptr.To(handler.LowPriority)}

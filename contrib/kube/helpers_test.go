@@ -97,7 +97,7 @@ func newPod(name, node string) *corev1.Pod {
 }
 
 func newPodInformer(lw cache.ListerWatcher) *podInformer {
-	return typedqueue.NewInformer(kube.Key[*corev1.Pod], kube.Source[*corev1.Pod](lw))
+	return typedqueue.NewInformer(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 }
 
 func newRequest(name string) reconcile.Request {

@@ -8,17 +8,17 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 )
 
-// Manager wraps mgr so that every controller added through the result uses
-// [NewQueue], overriding the controller's own NewQueue option.
+// WrapManager returns a manager that makes the controllers added to it use
+// [NewQueue], overriding their own NewQueue option.
 //
-// Controllers whose request type is not [reconcile.Request] keep their queues.
-// So do custom implementations of [controller.Controller], for which the
-// manager logs a message.
+// There are two exceptions. A controller whose request type is not
+// [reconcile.Request] silently keeps its queue. A custom implementation of
+// [controller.Controller] keeps its queue too, and the manager logs a message.
 //
-// Manager panics if mgr is nil.
-func Manager(mgr manager.Manager) manager.Manager {
+// WrapManager panics if mgr is nil.
+func WrapManager(mgr manager.Manager) manager.Manager {
 	if mgr == nil {
-		panic("typedqueue: nil manager")
+		panic("kube: nil manager")
 	}
 	return queueReplacingManager{Manager: mgr}
 }
@@ -30,7 +30,7 @@ type queueReplacingManager struct {
 func (m queueReplacingManager) Add(r manager.Runnable) error {
 	if c, ok := r.(controller.Controller); ok {
 		if replaced := replaceQueue(c); !replaced {
-			m.GetLogger().Info("typedqueue: cannot replace the controller's queue",
+			m.GetLogger().Info("kube: cannot replace the controller's queue",
 				"type", reflect.TypeOf(c).String())
 		}
 	}

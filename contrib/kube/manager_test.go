@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
 )
 
@@ -28,9 +29,9 @@ func newManager(t *testing.T) ctrl.Manager {
 	return mgr
 }
 
-func TestManagerReplacesControllersQueue(t *testing.T) {
+func TestWrapManagerReplacesControllersQueue(t *testing.T) {
 	mgr := newManager(t)
-	mgr = kube.Manager(mgr)
+	mgr = kube.WrapManager(mgr)
 	c, err := controller.New("test", mgr, controller.Options{Reconciler: reconcile.Func(nil)})
 	if err != nil {
 		t.Fatal(err)
@@ -41,8 +42,8 @@ func TestManagerReplacesControllersQueue(t *testing.T) {
 	defer cancel()
 	checkQueue := func(_ context.Context, q requestQueue) error {
 		defer cancel()
-		if _, ok := q.(*kube.PriorityQueue[reconcile.Request]); !ok {
-			t.Errorf("the controller's queue is a %T, want a *kube.PriorityQueue", q)
+		if _, ok := q.(interface{ Stats() typedqueue.Stats }); !ok {
+			t.Errorf("the controller's queue is a %T, want typedqueue's", q)
 		}
 		return nil
 	}
@@ -59,14 +60,14 @@ type customController struct {
 	controller.Controller
 }
 
-func TestManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
+func TestWrapManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
 	c, err := controller.New("test", newManager(t), controller.Options{Reconciler: reconcile.Func(nil)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	controllerLog.take()
 
-	if err := kube.Manager(newManager(t)).Add(customController{Controller: c}); err != nil {
+	if err := kube.WrapManager(newManager(t)).Add(customController{Controller: c}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -76,6 +77,6 @@ func TestManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
 	}
 }
 
-func TestManagerPanicsOnNil(t *testing.T) {
-	checkPanic(t, "typedqueue: nil manager", func() { kube.Manager(nil) })
+func TestWrapManagerPanicsOnNil(t *testing.T) {
+	checkPanic(t, "kube: nil manager", func() { kube.WrapManager(nil) })
 }

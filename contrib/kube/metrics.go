@@ -17,17 +17,21 @@ import (
 //
 // The metrics are refreshed by every Get and Done, and by the returned update
 // function. Call update before each scrape or every few seconds, or the metrics
-// will freeze when all workers hang. The provider's metrics must not use q.
+// will freeze when all workers hang.
+//
+// A refresh holds a lock while it calls the provider's metrics. Their methods
+// must therefore not call update, or dequeue or complete an item of q, which
+// would start another refresh and deadlock.
 //
 // ReportMetrics panics if provider or q is nil.
 func ReportMetrics[T comparable](
 	provider workqueue.MetricsProvider, name string, q *typedqueue.Queue[T],
 ) (update func()) {
 	if provider == nil {
-		panic("typedqueue: nil MetricsProvider")
+		panic("kube: nil MetricsProvider")
 	}
 	if q == nil {
-		panic("typedqueue: nil queue")
+		panic("kube: nil queue")
 	}
 
 	r := &statsReporter{
@@ -38,20 +42,24 @@ func ReportMetrics[T comparable](
 		unfinished: provider.NewUnfinishedWorkSecondsMetric(name),
 		longest:    provider.NewLongestRunningProcessorSecondsMetric(name),
 	}
-	q.OnGet = instrumentHook(q.OnGet, provider.NewLatencyMetric(name), r.update)
-	q.OnDone = instrumentHook(q.OnDone, provider.NewWorkDurationMetric(name), r.update)
+	observeIn := func(histogram workqueue.HistogramMetric) hook[T] {
+		return func(_ T, d time.Duration) {
+			histogram.Observe(d.Seconds())
+			r.update()
+		}
+	}
+	q.OnGet = prependHook(observeIn(provider.NewLatencyMetric(name)), q.OnGet)
+	q.OnDone = prependHook(observeIn(provider.NewWorkDurationMetric(name)), q.OnDone)
 	return r.update
 }
 
 // A hook is the type of Queue.OnGet and Queue.OnDone.
 type hook[T any] func(item T, d time.Duration)
 
-// instrumentHook returns a hook that records its argument d in histogram, calls
-// update, and then calls next if it is non-nil.
-func instrumentHook[T any](next hook[T], histogram workqueue.HistogramMetric, update func()) hook[T] {
+// prependHook returns a hook that calls first, and then next if it is non-nil.
+func prependHook[T any](first, next hook[T]) hook[T] {
 	return func(item T, d time.Duration) {
-		histogram.Observe(d.Seconds())
-		update()
+		first(item, d)
 		if next != nil {
 			next(item, d)
 		}

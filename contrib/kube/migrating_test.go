@@ -100,7 +100,7 @@ func runPodController(
 		Limiter:    typedqueue.NewDefaultControllerRateLimiter[types.NamespacedName](),
 		RetryOnAdd: true,
 	}
-	pods := typedqueue.NewInformer(kube.Key[*corev1.Pod], kube.Source[*corev1.Pod](lw))
+	pods := typedqueue.NewInformer(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 	pods.Feed(queue)
 
 	runner := typedqueue.Runner[types.NamespacedName]{

@@ -18,7 +18,7 @@ var (
 	_ workqueue.TypedInterface[int]             = (*typedqueue.Queue[int])(nil)
 	_ workqueue.TypedDelayingInterface[int]     = (*typedqueue.DelayingQueue[int])(nil)
 	_ workqueue.TypedRateLimitingInterface[int] = (*typedqueue.RateLimitingQueue[int])(nil)
-	_ priorityqueue.PriorityQueue[int]          = (*PriorityQueue[int])(nil)
+	_ priorityqueue.PriorityQueue[int]          = (*priorityQueue[int])(nil)
 
 	_ workqueue.TypedRateLimiter[int] = typedqueue.RateLimiter[int](nil)
 	_ typedqueue.RateLimiter[int]     = workqueue.TypedRateLimiter[int](nil)
@@ -31,22 +31,12 @@ const (
 	logVerbosity    = 5
 )
 
-// A PriorityQueue is a [typedqueue.RateLimitingQueue] that implements
-// controller-runtime's [priorityqueue.PriorityQueue], so a controller reconciles
-// real changes ahead of the initial list and resyncs.
+// A priorityQueue adapts a RateLimitingQueue to controller-runtime's interface.
 //
-// Create one with [NewPriorityQueue]. Its fields, including promoted ones such
-// as MinInterval and GroupBy, may be set before first use. The exceptions are
-// Queue.OnGet and Queue.OnDone, which record the metrics: set the
-// PriorityQueue's own OnGet and OnDone instead.
-type PriorityQueue[T comparable] struct {
+// Keep AddWithOpts and ShutDown in sync with their copies in
+// tryout/_patches/priorityqueue, which cannot import this package.
+type priorityQueue[T comparable] struct {
 	typedqueue.RateLimitingQueue[T]
-
-	// OnGet, if non-nil, is called as described for [typedqueue.Queue.OnGet].
-	OnGet func(item T, waited time.Duration)
-
-	// OnDone, if non-nil, is called as described for [typedqueue.Queue.OnDone].
-	OnDone func(item T, worked time.Duration)
 
 	retries workqueue.CounterMetric // nil if the queue has no metrics
 	depth   *depthReporter          // nil if the queue does not report its depth by priority
@@ -59,31 +49,32 @@ type PriorityQueue[T comparable] struct {
 func NewQueue[T comparable](
 	name string, limiter workqueue.TypedRateLimiter[T],
 ) workqueue.TypedRateLimitingInterface[T] {
-	return NewPriorityQueue(name, limiter)
+	return NewPriorityQueue(name, limiter, nil)
 }
 
-// NewPriorityQueue returns an empty queue that uses limiter and has RetryOnAdd
-// set.
+// NewPriorityQueue returns an empty priority queue, with which a controller
+// reconciles real changes ahead of the initial list and resyncs. It is backed by
+// a [typedqueue.RateLimitingQueue] that uses limiter and has RetryOnAdd set.
 //
-// Like controller-runtime's own queue, it reports the workqueue metrics unless
-// name is empty, and logs its contents every ten seconds at verbosity 5. The
-// timers for both run until the queue is shut down, which a controller does
-// when it stops.
-func NewPriorityQueue[T comparable](name string, limiter workqueue.TypedRateLimiter[T]) *PriorityQueue[T] {
-	q := new(PriorityQueue[T])
+// If configure is non-nil, it is called with that queue to set its fields, such
+// as MinInterval, GroupBy or OnDone. It may keep the queue, for example to read
+// its Stats, but the fields must not change after it returns.
+//
+// The result's ShutDown method also stops the delivery of ready items.
+//
+// Like controller-runtime's own queue, the result reports the workqueue metrics
+// unless name is empty, and logs its contents every ten seconds at verbosity 5.
+// The timers for both keep it from being garbage collected until it is shut
+// down, which a controller does when it stops.
+func NewPriorityQueue[T comparable](
+	name string, limiter workqueue.TypedRateLimiter[T], configure func(*typedqueue.RateLimitingQueue[T]),
+) priorityqueue.PriorityQueue[T] {
+	q := new(priorityQueue[T])
 	q.Limiter = limiter
 	q.RetryOnAdd = true
-	q.Queue.OnGet = func(item T, waited time.Duration) {
-		q.updateDepthIfShutDown()
-		if q.OnGet != nil {
-			q.OnGet(item, waited)
-		}
-	}
-	q.Queue.OnDone = func(item T, worked time.Duration) {
-		q.updateDepthIfShutDown()
-		if q.OnDone != nil {
-			q.OnDone(item, worked)
-		}
+	q.TrackTime = true
+	if configure != nil {
+		configure(&q.RateLimitingQueue)
 	}
 
 	q.startMetrics(name)
@@ -94,7 +85,7 @@ func NewPriorityQueue[T comparable](name string, limiter workqueue.TypedRateLimi
 // AddWithOpts adds items with the priority and delay given by opts. If opts has
 // both After and RateLimited, each item is added twice: after that delay and
 // after its backoff.
-func (q *PriorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
+func (q *priorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
 	priority := ptr.Deref(opts.Priority, 0)
 	for _, item := range items {
 		if opts.RateLimited {
@@ -109,13 +100,13 @@ func (q *PriorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
 }
 
 // AddAfter is like AddAfterWithPriority with priority 0.
-func (q *PriorityQueue[T]) AddAfter(item T, delay time.Duration) {
+func (q *priorityQueue[T]) AddAfter(item T, delay time.Duration) {
 	q.AddAfterWithPriority(item, delay, 0)
 }
 
 // AddAfterWithPriority schedules item to be added after delay. As in
 // controller-runtime, a positive delay counts as a retry in the metrics.
-func (q *PriorityQueue[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
+func (q *priorityQueue[T]) AddAfterWithPriority(item T, delay time.Duration, priority int) {
 	q.RateLimitingQueue.AddAfterWithPriority(item, delay, priority)
 	if delay > 0 && q.retries != nil && !q.ShuttingDown() {
 		q.retries.Inc()
@@ -125,7 +116,7 @@ func (q *PriorityQueue[T]) AddAfterWithPriority(item T, delay time.Duration, pri
 // ShutDown shuts the queue down. Unlike [typedqueue.Queue.ShutDown], it also
 // stops the delivery of ready items, because a controller must not keep working
 // after its manager has stopped or lost the leader election.
-func (q *PriorityQueue[T]) ShutDown() {
+func (q *priorityQueue[T]) ShutDown() {
 	// With a canceled context, Drain stops delivery without waiting.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -135,15 +126,22 @@ func (q *PriorityQueue[T]) ShutDown() {
 	q.RateLimitingQueue.ShutDown()
 }
 
-func (q *PriorityQueue[T]) startMetrics(name string) {
+func (q *priorityQueue[T]) startMetrics(name string) {
+	if name == "" {
+		return
+	}
 	provider := controllerRuntimeProvider()
-	if provider == nil || name == "" {
+	if provider == nil {
+		log.Log.Info("kube: controller-runtime's metrics provider not found; queue has no metrics",
+			"controller", name)
 		return
 	}
 
 	if gauge, ok := newPriorityGauge(provider, name); ok {
 		q.depth = &depthReporter{lenByPriority: q.LenByPriority, gauge: gauge}
 		q.repeatUntilShutDown(metricsInterval, q.depth.update)
+		q.OnGet = prependHook(q.updateDepthIfShutDown, q.OnGet)
+		q.OnDone = prependHook(q.updateDepthIfShutDown, q.OnDone)
 		provider = providerWithoutDepth{MetricsProvider: provider}
 	}
 
@@ -152,16 +150,16 @@ func (q *PriorityQueue[T]) startMetrics(name string) {
 	q.repeatUntilShutDown(metricsInterval, update)
 }
 
-// updateDepthIfShutDown keeps the depth current while workers drain the queue.
-// Before the shutdown a timer does so, since LenByPriority visits every group
-// and is too slow to call on every attempt.
-func (q *PriorityQueue[T]) updateDepthIfShutDown() {
-	if q.depth != nil && q.ShuttingDown() {
+// updateDepthIfShutDown is a hook that keeps the depth current while workers
+// drain the queue. Before the shutdown a timer does so, since LenByPriority visits
+// every group and is too slow to call on every attempt.
+func (q *priorityQueue[T]) updateDepthIfShutDown(T, time.Duration) {
+	if q.ShuttingDown() {
 		q.depth.update()
 	}
 }
 
-func (q *PriorityQueue[T]) startLogging(name string) {
+func (q *priorityQueue[T]) startLogging(name string) {
 	logger := log.Log.WithValues("controller", name).V(logVerbosity)
 	q.repeatUntilShutDown(logInterval, func() {
 		if logger.Enabled() && !q.ShuttingDown() {
@@ -172,7 +170,7 @@ func (q *PriorityQueue[T]) startLogging(name string) {
 
 // repeatUntilShutDown arranges for f to be called once per interval, ending
 // with one call after the shutdown. The calls do not overlap.
-func (q *PriorityQueue[T]) repeatUntilShutDown(interval time.Duration, f func()) {
+func (q *priorityQueue[T]) repeatUntilShutDown(interval time.Duration, f func()) {
 	time.AfterFunc(interval, func() {
 		isLast := q.ShuttingDown()
 		f()

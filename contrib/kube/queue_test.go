@@ -96,11 +96,12 @@ func TestStoppedControllerStartsNoMoreAttempts(t *testing.T) {
 // The bubble also checks that the worker exits.
 func TestPriorityQueueShutDownReleasesWaitersWhilePaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := kube.NewPriorityQueue[string]("", nil)
+		var underlying *typedqueue.RateLimitingQueue[string]
+		q := kube.NewPriorityQueue("", nil, func(q *typedqueue.RateLimitingQueue[string]) { underlying = q })
 		q.Add("processing")
 		q.Get()
-		q.AddAll("processing", "ready")
-		q.Pause()
+		underlying.AddAll("processing", "ready")
+		underlying.Pause()
 		processed := startWorker(q)
 		drainReturned := startCall(q.ShutDownWithDrain)
 
@@ -213,7 +214,7 @@ func TestAddWithOptsMatchesControllerRuntime(t *testing.T) {
 			limiter := typedqueue.NewItemExponentialFailureRateLimiter[string](backoff, backoff)
 
 			want := replay(newControllerRuntimeQueue("test", limiter), inFlight, additions)
-			got := replay(kube.NewPriorityQueue("test", limiter), inFlight, additions)
+			got := replay(kube.NewPriorityQueue("test", limiter, nil), inFlight, additions)
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("deliveries mismatch (-controller-runtime +typedqueue):\n%s", diff)
 			}
@@ -280,7 +281,7 @@ func TestPriorityQueueMetricsMatchControllerRuntime(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		exercise(newControllerRuntimeQueue("original", newLimiter()))
-		exercise(kube.NewPriorityQueue("replacement", newLimiter()))
+		exercise(kube.NewPriorityQueue("replacement", newLimiter(), nil))
 
 		want := gatherMetrics(t, "original")
 		if len(want) < 7 {
@@ -293,7 +294,7 @@ func TestPriorityQueueMetricsMatchControllerRuntime(t *testing.T) {
 func TestPriorityQueueDepthFollowsDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		depth := series{Metric: "workqueue_depth", Priority: "0"}
-		q := kube.NewPriorityQueue[string]("drained", nil)
+		q := kube.NewPriorityQueue[string]("drained", nil, nil)
 		q.Add("a")
 		advance(time.Second)
 
@@ -309,7 +310,7 @@ func TestPriorityQueueDepthFollowsDrain(t *testing.T) {
 
 func TestPriorityQueueCountsNoRetryAfterShutDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := kube.NewPriorityQueue[string]("stopped", nil)
+		q := kube.NewPriorityQueue[string]("stopped", nil, nil)
 		q.ShutDown()
 
 		q.AddAfter("a", time.Second)
@@ -322,10 +323,11 @@ func TestPriorityQueueCountsNoRetryAfterShutDown(t *testing.T) {
 func TestPriorityQueueHooksDoNotDisplaceMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var waited, worked time.Duration
-		q := kube.NewPriorityQueue[string]("hooked", nil)
+		q := kube.NewPriorityQueue("hooked", nil, func(q *typedqueue.RateLimitingQueue[string]) {
+			q.OnGet = func(_ string, d time.Duration) { waited = d }
+			q.OnDone = func(_ string, d time.Duration) { worked = d }
+		})
 		defer q.ShutDown()
-		q.OnGet = func(_ string, d time.Duration) { waited = d }
-		q.OnDone = func(_ string, d time.Duration) { worked = d }
 		before := gatherMetrics(t, "hooked")
 
 		q.Add("a")
@@ -349,7 +351,7 @@ func TestPriorityQueueHooksDoNotDisplaceMetrics(t *testing.T) {
 func TestPriorityQueueLogsContentsUntilShutDown(t *testing.T) {
 	controllerLog.take()
 	synctest.Test(t, func(t *testing.T) {
-		q := kube.NewPriorityQueue[string]("logged", nil)
+		q := kube.NewPriorityQueue[string]("logged", nil, nil)
 		q.Add("an item")
 		time.Sleep(11 * time.Second)
 		q.ShutDown()

@@ -13,16 +13,16 @@ import (
 	"example.com/typedqueue"
 )
 
-// Key returns obj's namespace and name. It is the key function for an Informer
+// KeyOf returns obj's namespace and name. It is the key function for an Informer
 // or Store of Kubernetes objects.
-func Key[T metav1.Object](obj T) types.NamespacedName {
+func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 	return types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}
 }
 
 // Source returns a source of the objects that lw lists and watches. Each
 // Informer needs a source of its own.
 //
-//	pods := typedqueue.NewInformer(kube.Key[*corev1.Pod], kube.Source[*corev1.Pod](lw))
+//	pods := typedqueue.NewInformer(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 //
 // The source runs a [cache.Reflector], which resumes interrupted watches. When
 // it cannot, for example because the resource version has expired, the source
@@ -32,7 +32,7 @@ func Key[T metav1.Object](obj T) types.NamespacedName {
 // Source panics if lw is nil.
 func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 	if lw == nil {
-		panic("typedqueue: nil ListerWatcher")
+		panic("kube: nil ListerWatcher")
 	}
 
 	// All calls share one Reflector, which remembers the latest resource
@@ -49,7 +49,7 @@ func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 		err := reflector.ListAndWatchWithContext(ctx)
 		if err == nil && ctx.Err() == nil {
 			// The Reflector logs why a watch failed, but returns nil.
-			return fmt.Errorf("typedqueue: the watch of %s has ended", typeName)
+			return fmt.Errorf("kube: the watch of %s has ended", typeName)
 		}
 		return err
 	}
@@ -107,7 +107,7 @@ func (s *reflectorStore[T]) Resync() error { return nil }
 func as[T any](obj any) (T, error) {
 	typed, ok := obj.(T)
 	if !ok {
-		return typed, fmt.Errorf("typedqueue: got a %T, want a %v", obj, reflect.TypeFor[T]())
+		return typed, fmt.Errorf("kube: got a %T, want a %v", obj, reflect.TypeFor[T]())
 	}
 	return typed, nil
 }

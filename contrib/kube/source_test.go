@@ -82,8 +82,8 @@ func (r *podRecorder) take() ([]podEvent, error) {
 	return events, r.lastErr
 }
 
-func TestKeyIsNamespaceAndName(t *testing.T) {
-	checkEqual(t, "Key", kube.Key(newPod("a", "")), types.NamespacedName{Namespace: "ns", Name: "a"})
+func TestKeyOfIsNamespaceAndName(t *testing.T) {
+	checkEqual(t, "KeyOf", kube.KeyOf(newPod("a", "")), types.NamespacedName{Namespace: "ns", Name: "a"})
 }
 
 func TestSourceReportsEveryChange(t *testing.T) {
@@ -203,7 +203,7 @@ func TestSourceListsAtTheStartOfEachRun(t *testing.T) {
 func TestSourceRejectsListWithWrongType(t *testing.T) {
 	server := newFakeServer(t, newPod("a", ""))
 	server.Add(new(corev1.Node))
-	store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+	store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 
 	listAndWatch := kube.Source[*corev1.Pod](server)
 	if err := listAndWatch(t.Context(), store); err == nil {
@@ -213,5 +213,5 @@ func TestSourceRejectsListWithWrongType(t *testing.T) {
 }
 
 func TestSourcePanicsOnNil(t *testing.T) {
-	checkPanic(t, "typedqueue: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
+	checkPanic(t, "kube: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
 }

@@ -18,7 +18,7 @@ import (
 //
 // The zero value is ready to use. It is safe for concurrent use.
 type StatsProvider struct {
-	queues sync.Map // map[string]*ReportedQueue
+	queues sync.Map // map[string]*QueueMetrics
 }
 
 var _ workqueue.MetricsProvider = (*StatsProvider)(nil)
@@ -26,9 +26,9 @@ var _ workqueue.MetricsProvider = (*StatsProvider)(nil)
 // Queue returns the metrics of the named queue, which need not exist yet. If
 // several queues share a name, their counts are summed, but UnfinishedWork and
 // LongestProcessing come from whichever queue reported last.
-func (p *StatsProvider) Queue(name string) *ReportedQueue {
-	q, _ := p.queues.LoadOrStore(name, new(ReportedQueue))
-	return q.(*ReportedQueue)
+func (p *StatsProvider) Queue(name string) *QueueMetrics {
+	m, _ := p.queues.LoadOrStore(name, new(QueueMetrics))
+	return m.(*QueueMetrics)
 }
 
 // NewDepthMetric implements [workqueue.MetricsProvider].
@@ -66,10 +66,14 @@ func (p *StatsProvider) NewLongestRunningProcessorSecondsMetric(name string) wor
 	return &p.Queue(name).longest
 }
 
-// A ReportedQueue holds the metrics that a queue has reported to a
-// [StatsProvider]. It can be passed to WatchFIFO in the debugpage and prometheus
-// modules.
-type ReportedQueue struct {
+// QueueMetrics holds the metrics that a [StatsProvider] has collected from one
+// queue. It can be passed to WatchStats in the debugpage and prometheus modules.
+//
+// client-go has no metrics for items in backoff, so Stats.Failing and
+// Stats.Delayed are zero even if every item is failing. The debug page therefore
+// cannot show such items as stuck, and the WorkQueueItemsFailing alert never
+// fires. Monitor the rate of Stats.Retries instead.
+type QueueMetrics struct {
 	ready      countMetric
 	adds       countMetric
 	retries    countMetric
@@ -83,31 +87,25 @@ type ReportedQueue struct {
 // includes items that were added during their attempt, and Retries counts every
 // delayed addition. The durations can be half a second out of date. Fields for
 // which client-go has no metric are zero.
-func (q *ReportedQueue) Stats() typedqueue.Stats {
+func (m *QueueMetrics) Stats() typedqueue.Stats {
 	// Load completed first, so that it cannot exceed started.
-	completed := q.completed.Load()
+	completed := m.completed.Load()
 	s := typedqueue.Stats{
-		Ready:      int(q.ready.Load()),
-		Processing: int(q.started.Load() - completed),
-		Adds:       uint64(q.adds.Load()),
+		Ready:      int(m.ready.Load()),
+		Processing: int(m.started.Load() - completed),
+		Adds:       uint64(m.adds.Load()),
 		Completed:  uint64(completed),
-		Retries:    uint64(q.retries.Load()),
+		Retries:    uint64(m.retries.Load()),
 	}
 
 	// A queue that is shut down stops updating the durations, so they would
 	// otherwise outlast the final attempt.
 	if s.Processing > 0 {
-		s.UnfinishedWork = q.unfinished.get()
-		s.LongestProcessing = q.longest.get()
+		s.UnfinishedWork = m.unfinished.get()
+		s.LongestProcessing = m.longest.get()
 	}
 	return s
 }
-
-// Keys returns nil, because metrics do not identify items.
-func (q *ReportedQueue) Keys() []string { return nil }
-
-// ShuttingDown returns false, because metrics do not reveal a shutdown.
-func (q *ReportedQueue) ShuttingDown() bool { return false }
 
 // A countMetric is a counter, a gauge, or a histogram that keeps only the number
 // of observations.

@@ -48,15 +48,15 @@ func WaitForWrite[T metav1.Object](
 	get func(ctx context.Context, name string, options metav1.GetOptions) (T, error),
 ) error {
 	if store == nil {
-		panic("typedqueue: nil store")
+		panic("kube: nil store")
 	}
 	if get == nil {
-		panic("typedqueue: nil get function")
+		panic("kube: nil get function")
 	}
 
 	// The store has caught up once it reaches any version that is known to
 	// include the write.
-	key := Key(written)
+	key := KeyOf(written)
 	targets := []string{written.GetResourceVersion()}
 	caughtUp := func(obj T, exists bool) bool {
 		return exists && slices.ContainsFunc(targets, func(target string) bool {
@@ -81,14 +81,21 @@ func WaitForWrite[T metav1.Object](
 		if apierrors.IsNotFound(err) {
 			return err
 		}
-		if err == nil {
-			// Opaque versions must match exactly, and the store may already have
-			// moved past the written one.
-			targets = append(targets, latest.GetResourceVersion())
+		if err := ctx.Err(); err != nil {
+			return err
 		}
+		if err != nil {
+			slog.WarnContext(ctx, "kube: cannot check whether a written object still exists",
+				"object", key, "err", err)
+			continue
+		}
+
+		// Opaque versions must match exactly, and the store may already have moved
+		// past the written one.
+		targets = append(targets, latest.GetResourceVersion())
 		slog.WarnContext(ctx,
-			"typedqueue: informer has not observed a write; check that it is running and selects the object",
-			"object", key, "err", err)
+			"kube: informer has not observed a write; check that it is running and selects the object",
+			"object", key)
 	}
 }
 

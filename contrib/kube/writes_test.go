@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -209,7 +211,7 @@ func TestWaitForWriteComparesResourceVersions(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
-				store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+				store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 				time.AfterFunc(storeLag, func() { store.Add(podAt(tt.stored)) })
 				get := func(context.Context, string, metav1.GetOptions) (*corev1.Pod, error) {
 					return podAt(tt.latest), tt.getErr
@@ -243,7 +245,7 @@ func TestWaitForWriteReturnsWhileObjectKeepsChanging(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+				store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 				time.AfterFunc(storeLag, func() { store.Add(podAt(tt.stored)) })
 
 				version := 1
@@ -263,14 +265,35 @@ func TestWaitForWriteReturnsWhileObjectKeepsChanging(t *testing.T) {
 	}
 }
 
+func TestWaitForWriteLogsNothingWhenCanceledDuringGet(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged) // where the default slog handler writes
+
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
+		get := func(context.Context, string, metav1.GetOptions) (*corev1.Pod, error) {
+			cancel()
+			return nil, ctx.Err()
+		}
+
+		if err := kube.WaitForWrite(ctx, store, podAt("1"), get); !errors.Is(err, context.Canceled) {
+			t.Errorf("WaitForWrite() = %v, want %v", err, context.Canceled)
+		}
+		checkEqual(t, "log", logged.String(), "")
+	})
+}
+
 func TestWaitForWritePanicsOnNil(t *testing.T) {
-	store := typedqueue.NewStore(kube.Key[*corev1.Pod])
+	store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 	pod := newPod("a", "")
 
-	checkPanic(t, "typedqueue: nil store", func() {
+	checkPanic(t, "kube: nil store", func() {
 		kube.WaitForWrite(t.Context(), nil, pod, new(fakePodClient).Get)
 	})
-	checkPanic(t, "typedqueue: nil get function", func() {
+	checkPanic(t, "kube: nil get function", func() {
 		kube.WaitForWrite(t.Context(), store, pod, nil)
 	})
 }

@@ -9,4 +9,4 @@ import (
 )
 
 // Pods is a store of pods.
-var Pods = typedqueue.NewStore(kube.Key[*corev1.Pod])
+var Pods = typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
