@@ -2,13 +2,14 @@ package debugpage
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"time"
 
 	"example.com/typedqueue"
 )
 
-// A queueAdapter gives work queues and FIFOs of any item type one interface.
+// A queueAdapter is a queue of any kind, with its item type erased.
 type queueAdapter interface {
 	Stats() typedqueue.Stats
 	ShuttingDown() bool
@@ -24,35 +25,13 @@ type snapshot struct {
 	stuck, failing, postponed  lazyItems
 }
 
-// An itemState says where in its queue an item is.
-type itemState string
-
-const (
-	stateReady      itemState = "ready"
-	stateProcessing itemState = "processing"
-	stateWaiting    itemState = "waiting" // scheduled or delayed
-	stateIdle       itemState = "idle"    // has failed, and no attempt will follow
-)
-
-// An item is an item of a work queue, or a key of a FIFO, in a snapshot. Fields
-// that do not apply are zero.
-type item struct {
-	value    any
-	state    itemState
-	position int           // among the ready items, from 1
-	age      time.Duration // of the attempt in flight
-	stuck    bool
-	dueIn    time.Duration
-	failures int
-	err      error // from the latest attempt
-}
-
 // lazyItems is a sequence of items that are converted on demand, because a queue
 // may hold millions and the page shows only a few.
 type lazyItems struct {
-	len      int
-	at       func(i int) item
-	unlisted int // further items, which the queue counts but cannot identify
+	len        int
+	at         func(i int) item
+	unlisted   int  // further items, which the queue counts but cannot identify
+	lowerBound bool // there may be more items than len+unlisted
 }
 
 // A workQueueAdapter adapts a work queue.
@@ -88,50 +67,94 @@ func (q workQueueAdapter[T]) snapshot(stuckAfter time.Duration) snapshot {
 	}
 }
 
-// A fifo has the methods of [QueuePointer] which, being a constraint, cannot be
-// the type of a field.
-type fifo[K comparable] interface {
-	Keys() []K
+// A statsSource is a queue that was passed to [WatchStats].
+type statsSource interface {
 	Stats() typedqueue.Stats
-	ShuttingDown() bool
+}
+
+// adaptStatsSource returns a fifoAdapter if q has a method Keys() []K, and
+// otherwise a statsAdapter. It uses reflection because a type assertion would
+// have to name K.
+func adaptStatsSource(q statsSource) queueAdapter {
+	adapter := statsAdapter{statsSource: q}
+
+	method := reflect.ValueOf(q).MethodByName("Keys")
+	if !method.IsValid() {
+		return adapter
+	}
+	if t := method.Type(); t.NumIn() != 0 || t.NumOut() != 1 || t.Out(0).Kind() != reflect.Slice {
+		return adapter
+	}
+	return fifoAdapter{statsAdapter: adapter, keysMethod: method}
+}
+
+// A statsAdapter adapts a queue that does not identify its items, and whose
+// Stats may be incomplete.
+type statsAdapter struct {
+	statsSource
+}
+
+func (q statsAdapter) ShuttingDown() bool {
+	s, ok := q.statsSource.(interface{ ShuttingDown() bool })
+	return ok && s.ShuttingDown()
+}
+
+func (q statsAdapter) snapshot(stuckAfter time.Duration) snapshot {
+	stats := q.Stats()
+	s := snapshot{
+		processing: lazyItems{unlisted: stats.Processing},
+		ready:      lazyItems{unlisted: stats.Ready},
+		failing:    lazyItems{unlisted: stats.Failing, lowerBound: stats.Failing == 0},
+		postponed:  lazyItems{lowerBound: stats.Postponed > 0},
+
+		// An item can be both scheduled and delayed.
+		waiting: lazyItems{unlisted: max(stats.Scheduled, stats.Delayed), lowerBound: true},
+	}
+	if stats.LongestProcessing >= stuckAfter {
+		s.stuck = lazyItems{unlisted: 1, lowerBound: stats.Processing > 1}
+	}
+	return s
 }
 
 // A fifoAdapter adapts a FIFO or DeltaFIFO.
-type fifoAdapter[K comparable] struct {
-	fifo[K]
+type fifoAdapter struct {
+	statsAdapter
+	keysMethod reflect.Value // func() []K
 }
 
-func (q fifoAdapter[K]) snapshot(stuckAfter time.Duration) snapshot {
+func (q fifoAdapter) snapshot(time.Duration) snapshot {
 	// The ready keys come first. The queue may change between these two calls,
 	// so the split is approximate.
-	keys := q.Keys()
+	keys := q.keysMethod.Call(nil)[0]
 	stats := q.Stats()
-	numReady := min(stats.Ready, len(keys))
-	ready, waiting := keys[:numReady], keys[numReady:]
+	numReady := min(stats.Ready, keys.Len())
 
 	s := snapshot{
 		processing: lazyItems{unlisted: stats.Processing},
-		ready:      readyItems(ready),
-		waiting: lazyItems{len: len(waiting), at: func(i int) item {
-			return item{value: waiting[i], state: stateWaiting}
+		ready: lazyItems{len: numReady, at: func(i int) item {
+			return item{value: keys.Index(i).Interface(), State: stateReady, Position: i + 1}
+		}},
+		waiting: lazyItems{len: keys.Len() - numReady, at: func(i int) item {
+			return item{value: keys.Index(numReady + i).Interface(), State: stateWaiting}
 		}},
 		failing: lazyItems{unlisted: stats.Failing},
-
-		// A FIFO delays a key only after a failure or a RetryAfter.
-		postponed: lazyItems{unlisted: max(0, stats.Delayed-stats.Failing)},
 	}
 
-	// An adapter for another kind of queue may report Stats but no keys.
-	s.ready.unlisted = stats.Ready - numReady
-	if stats.LongestProcessing >= stuckAfter {
-		s.stuck.unlisted = 1 // at least
+	// A delayed key that is not failing has been postponed. A failing key may
+	// be ready or processing rather than delayed, so subtracting all of them
+	// gives a lower bound.
+	if stats.Delayed > 0 && stats.Postponed > 0 {
+		s.postponed = lazyItems{
+			unlisted:   max(0, stats.Delayed-stats.Failing),
+			lowerBound: stats.Failing > 0,
+		}
 	}
 	return s
 }
 
 func readyItems[T comparable](ready []T) lazyItems {
 	return lazyItems{len: len(ready), at: func(i int) item {
-		return item{value: ready[i], state: stateReady, position: i + 1}
+		return item{value: ready[i], State: stateReady, Position: i + 1}
 	}}
 }
 
@@ -142,9 +165,9 @@ func processingItems[T comparable](
 		p := items[i]
 		return item{
 			value: p.Item,
-			state: stateProcessing,
-			age:   p.Age,
-			stuck: p.Age >= stuckAfter,
+			State: stateProcessing,
+			Age:   duration(p.Age),
+			Stuck: p.Age >= stuckAfter,
 		}
 	}}
 }
@@ -164,7 +187,7 @@ func failingItems[T comparable](s typedqueue.Snapshot[T]) lazyItems {
 	// A failing item can be in any state; the other lists say which.
 	states := make(map[T]itemState, len(s.Failing))
 	for _, w := range s.Failing {
-		states[w.Item] = stateIdle
+		states[w.Item] = stateFailed
 	}
 	setIfFailing := func(value T, state itemState) {
 		if _, ok := states[value]; ok {
@@ -191,8 +214,8 @@ func newItem[T comparable](w typedqueue.WaitingItem[T], state itemState) item {
 	return item{
 		value:    w.Item,
 		err:      w.Err,
-		state:    state,
-		dueIn:    w.DueIn,
-		failures: w.Failures,
+		State:    state,
+		DueIn:    duration(w.DueIn),
+		Failures: w.Failures,
 	}
 }

@@ -33,19 +33,20 @@
 //
 //	title, at           Page.Title, and the current time in RFC 3339 format
 //	stuckAfterSeconds   Page.StuckAfter
-//	paused              list of paused queues
-//	stalled             list of queues whose ready items no worker is taking
-//	stuck               list of stuck items, oldest first
-//	failing             list of failing items, most failures first
-//	postponed           list of the other items that RetryAfter has delayed
+//	pausedQueues        list of paused queues
+//	stalledQueues       list of queues whose ready items no worker is taking
+//	stuckItems          list of stuck items, oldest first
+//	failingItems        list of failing items, most failures first
+//	postponedItems      list of the other items that RetryAfter has delayed
 //	queues              list of queues, those with problems first
 //
 // A list has:
 //
-//	total      the number of elements, including the unlisted ones
-//	matching   the number of identified elements that match the filter
-//	items      the first of the matching elements, up to the limit
-//	unlisted   the number of elements that a queue counts but cannot identify
+//	total        the number of elements, including the unlisted ones
+//	matching     the number of identified elements that match the filter
+//	items        the first of the matching elements, up to the limit
+//	unlisted     the number of elements that a queue counts but cannot identify
+//	lowerBound   whether there may be more elements than total
 //
 // A queue has the gauges of [typedqueue.Stats] (ready, processing, scheduled,
 // delayed, failing, paused) and its counters (adds, deduplicated, rejected,
@@ -53,24 +54,27 @@
 // counter is an object with the fields total and perSecond. A queue also has:
 //
 //	name, shutDown             its name, and whether it has been shut down
+//	statsOnly                  whether it reports only Stats, in which case zero
+//	                           and false may mean unknown; see [WatchStats]
 //	stalled                    whether no worker is taking its ready items
-//	stuck                      whether an item is stuck
-//	postponing                 whether attempts are returning RetryAfter
+//	hasStuckItems              whether an item is stuck
+//	postponing                 whether it has postponedItems, or has work and an
+//	                           attempt returned RetryAfter in the last minute
 //	longestProcessingSeconds   Stats.LongestProcessing, unless zero or unknown
 //	unfinishedWorkSeconds      Stats.UnfinishedWork, unless zero or unknown
 //	ratePeriodSeconds          the period that perSecond covers, up to a minute
 //	contents                   with queue= or key=, three lists of items:
 //	                           processing, ready and waiting
 //
-// The fields stalled, stuck and postponing are null if the samples taken so far
-// are inconclusive. See [Page.Record].
+// The fields stalled, hasStuckItems and postponing are null if the samples taken
+// so far are inconclusive. See [Page.Record].
 //
 // An item has:
 //
 //	queue               the name of its queue
 //	key, keyBytes       its text and, if that was truncated, its full length
 //	state               "ready", "processing", "waiting" (scheduled or delayed)
-//	                    or "idle" (it has failed, and no attempt is pending)
+//	                    or "failed" (it has failed, and no retry is pending)
 //	position            its position in the list of ready items, from 1
 //	ageSeconds, stuck   the age of its attempt, and whether that is too long
 //	dueInSeconds        the time until it becomes ready

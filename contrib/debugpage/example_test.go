@@ -32,7 +32,7 @@ func Example() {
 	defer resp.Body.Close()
 
 	var report struct {
-		Paused struct {
+		PausedQueues struct {
 			Items []struct {
 				Name  string
 				Ready int
@@ -42,7 +42,7 @@ func Example() {
 	if err := json.NewDecoder(resp.Body).Decode(&report); err != nil {
 		log.Fatal(err)
 	}
-	for _, queue := range report.Paused.Items {
+	for _, queue := range report.PausedQueues.Items {
 		fmt.Printf("%s is paused with %d items ready\n", queue.Name, queue.Ready)
 	}
 	// Output: orders is paused with 2 items ready

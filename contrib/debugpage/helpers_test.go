@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -53,7 +52,7 @@ func newQueue[T comparable](t *testing.T, p *debugpage.Page, name string) *typed
 func newFIFO(t *testing.T, p *debugpage.Page, name string) *typedqueue.FIFO[string, string] {
 	t.Helper()
 	q := typedqueue.NewFIFO(func(s string) string { return s })
-	must(t, debugpage.WatchFIFO(p, name, q))
+	must(t, debugpage.WatchStats(p, name, q))
 	t.Cleanup(q.ShutDown)
 	return q
 }
@@ -64,8 +63,6 @@ type spyFIFO struct {
 	onStats   func() // optional
 	keysCalls int
 }
-
-func (f *spyFIFO) ShuttingDown() bool { return false }
 
 func (f *spyFIFO) Stats() typedqueue.Stats {
 	if f.onStats != nil {
@@ -79,12 +76,10 @@ func (f *spyFIFO) Keys() []string {
 	return nil
 }
 
-// watch keeps f on p until the test ends.
-func (f *spyFIFO) watch(t *testing.T, p *debugpage.Page, name string) {
-	t.Helper()
-	must(t, debugpage.WatchFIFO(p, name, f))
-	t.Cleanup(func() { runtime.KeepAlive(f) })
-}
+// fixedStats is a queue that reports nothing but Stats.
+type fixedStats typedqueue.Stats
+
+func (s fixedStats) Stats() typedqueue.Stats { return typedqueue.Stats(s) }
 
 // start calls f in a goroutine. The end of the test cancels it and waits for it.
 func start(t *testing.T, f func(context.Context)) {
@@ -128,17 +123,18 @@ func get(t *testing.T, p *debugpage.Page, query string) string {
 // These types hold the parts of the JSON that the tests inspect.
 type (
 	report struct {
-		Stuck, Failing, Postponed list[item]
-		Paused, Queues            list[queue]
+		StuckItems, FailingItems, PostponedItems list[item]
+		PausedQueues, Queues                     list[queue]
 	}
 	list[E any] struct {
 		Total, Matching, Unlisted int
+		LowerBound                bool
 		Items                     []E
 	}
 	queue struct {
-		Name           string
-		Stalled, Stuck *bool
-		Contents       struct{ Processing, Ready, Waiting list[item] }
+		Name                               string
+		Stalled, HasStuckItems, Postponing *bool
+		Contents                           struct{ Processing, Ready, Waiting list[item] }
 	}
 	item struct {
 		Queue, Key, State, Error string
@@ -172,6 +168,8 @@ func names(l list[queue]) []string {
 
 var (
 	markupPattern = regexp.MustCompile(`(?s)<script.*?</script>|<style.*?</style>|<[^>]*>`)
+	rowPattern    = regexp.MustCompile(`(?s)<tr>\s*(<t[dh].*?</t[dh]>)(.*?)</tr>`)
+	cellPattern   = regexp.MustCompile(`(?s)data-label="([^"]*)">(.*?)</td>`)
 	linkPattern   = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 )
 
@@ -188,6 +186,32 @@ func links(page string) []string {
 		urls = append(urls, html.UnescapeString(match[1]))
 	}
 	return urls
+}
+
+// cells maps column labels to the text in a table row.
+type cells map[string]string
+
+// checkRow checks the first table row that begins with the given heading. It
+// ignores the columns that are not in want.
+func checkRow(t *testing.T, page, heading string, want cells) {
+	t.Helper()
+	for _, row := range rowPattern.FindAllStringSubmatch(page, -1) {
+		first, rest := row[1], row[2]
+		if visibleText(first) != heading {
+			continue
+		}
+
+		got := make(cells)
+		for _, cell := range cellPattern.FindAllStringSubmatch(rest, -1) {
+			label, content := cell[1], cell[2]
+			if _, ok := want[label]; ok {
+				got[label] = visibleText(content)
+			}
+		}
+		checkEqual(t, "row "+heading, got, want)
+		return
+	}
+	t.Errorf("page has no row %q; got:\n%.1500s", heading, visibleText(page))
 }
 
 func checkShows(t *testing.T, page string, wants ...string) {

@@ -17,9 +17,12 @@ const (
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
-// the charts and rates, and show whether a queue is stalled or keeps postponing
-// items. Without Record, queues are sampled only when the page is requested, so
-// it can take a minute from the first request to detect those problems.
+// the charts and rates, and show whether a queue is stalled or has postponed an
+// item in the last minute.
+//
+// Without Record, queues are sampled only when the page is requested. Detecting
+// a stall then takes a minute from the first request, and rates require two
+// requests no more than a minute apart.
 func (p *Page) Record(ctx context.Context) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
@@ -67,6 +70,10 @@ type observation struct {
 	queue   queueAdapter
 	current sample
 	samples []sample // read-only; does not always include current
+
+	// snapshot returns the queue's contents. The first call copies them, which
+	// locks the queue for O(n) time.
+	snapshot func() snapshot
 }
 
 // observe samples every queue. It calls Stats without holding p.mu, because a
@@ -80,16 +87,17 @@ func (p *Page) observe() []observation {
 		}
 		current := sample{Stats: q.Stats(), at: time.Now()}
 		observations = append(observations, observation{
-			name:    watched.name,
-			queue:   q,
-			current: current,
-			samples: watched.history.add(current),
+			name:     watched.name,
+			queue:    q,
+			current:  current,
+			samples:  watched.history.add(current),
+			snapshot: sync.OnceValue(func() snapshot { return q.snapshot(p.stuckAfter()) }),
 		})
 	}
 	return observations
 }
 
-// age returns how long before the current sample s was taken.
+// age returns the time that passed between s and the current sample.
 func (o *observation) age(s sample) time.Duration {
 	return o.current.at.Sub(s.at)
 }

@@ -11,21 +11,8 @@ import (
 	"example.com/typedqueue"
 )
 
-// A request turns each queue into a response in these steps:
-//
-//	watchedQueue  page.go     a weak reference to the queue, and its history
-//	queueAdapter  adapter.go  the queue itself, with its item type erased
-//	observation   history.go  its current Stats and its recent samples
-//	queueReport   report.go   its rates and its problems
-//	report        report.go   all selected queues; the JSON response
-//	pageView      view.go     the report as page.html displays it
-//
-// Items are read only if they may be shown. The adapter then copies them into
-// a snapshot, and list.go filters and formats them as itemReports.
-
 // A Page is an HTTP handler that shows the queues registered with [Watch] and
-// [WatchFIFO]. It does not keep them alive: a queue that is garbage collected
-// disappears from the page.
+// [WatchStats].
 //
 // The zero value is ready to use. A Page is safe for concurrent use, but its
 // fields must be set before first use.
@@ -60,12 +47,25 @@ type watchedQueue struct {
 // Unless q already tracks time, through TrackTime, OnGet or OnDone, Watch sets
 // q.TrackTime and must be called before q is first used.
 //
+// Watch does not keep q alive: once it is garbage collected, it disappears from
+// the page.
+//
 // Watch returns an error if name is empty, is longer than 256 bytes, or is in
 // use. A name can be reused once its queue has been shut down, removed or
 // garbage collected. Watch panics if q is nil.
 func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
-	adapt := func(q *typedqueue.Queue[T]) queueAdapter { return workQueueAdapter[T]{Queue: q} }
-	if err := p.register(name, weakAdapter(q, adapt)); err != nil {
+	if q == nil {
+		panic("debugpage: nil queue")
+	}
+
+	ref := weak.Make(q)
+	adapter := func() queueAdapter {
+		if q := ref.Value(); q != nil {
+			return workQueueAdapter[T]{Queue: q}
+		}
+		return nil
+	}
+	if err := p.register(name, adapter); err != nil {
 		return err
 	}
 
@@ -76,27 +76,29 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 	return nil
 }
 
-// QueuePointer is the constraint on the queue passed to [WatchFIFO]. Pointers to
-// [typedqueue.FIFO] and [typedqueue.DeltaFIFO] satisfy it, and so can an adapter
-// for another kind of queue. K is the key type. Q is the type pointed to, which
-// is needed to make a weak pointer. Both are inferred.
-type QueuePointer[K comparable, Q any] interface {
-	*Q
+// WatchStats is like [Watch] for anything that reports Stats, such as a FIFO, a
+// DeltaFIFO or an adapter for another library's queue. It may be called while q
+// is in use. Unlike Watch, it keeps q alive until [Page.Remove] is called or
+// another queue takes the name.
+//
+// The page also uses these methods of [typedqueue.FIFO], if q has them:
+//
+//	Keys() []K // for any type K
+//	ShuttingDown() bool
+//
+// A queue with Keys is treated as a FIFO. The page lists its pending keys, and
+// counts those that are processing, failing or postponed. Any other queue may
+// leave the Stats that it cannot measure at zero, so the page shows a zero
+// Scheduled, Delayed or Failing as unknown and does not rule out failing items.
+//
+// The methods of q must be safe for concurrent use.
+func WatchStats(p *Page, name string, q interface{ Stats() typedqueue.Stats }) error {
+	if q == nil {
+		panic("debugpage: nil queue")
+	}
 
-	// Keys returns the pending keys, those that are ready first, or nil if the
-	// queue cannot identify them.
-	Keys() []K
-
-	Stats() typedqueue.Stats
-	ShuttingDown() bool
-}
-
-// WatchFIFO is like [Watch] for a FIFO or DeltaFIFO, and may be called at any
-// time. The page lists the pending keys, but only counts those that are
-// processing, failing or postponed.
-func WatchFIFO[K comparable, Q any, P QueuePointer[K, Q]](p *Page, name string, q P) error {
-	adapt := func(q *Q) queueAdapter { return fifoAdapter[K]{fifo: P(q)} }
-	return p.register(name, weakAdapter((*Q)(q), adapt))
+	adapter := adaptStatsSource(q)
+	return p.register(name, func() queueAdapter { return adapter })
 }
 
 // Remove removes the named queue from the page, if it is present. The queue
@@ -107,25 +109,9 @@ func (p *Page) Remove(name string) {
 	delete(p.queues, name)
 }
 
-// weakAdapter returns a function that returns adapt(q), or nil once q has been
-// garbage collected.
-func weakAdapter[Q any](q *Q, adapt func(*Q) queueAdapter) func() queueAdapter {
-	if q == nil {
-		panic("typedqueue: nil queue")
-	}
-
-	ref := weak.Make(q)
-	return func() queueAdapter {
-		if q := ref.Value(); q != nil {
-			return adapt(q)
-		}
-		return nil
-	}
-}
-
 func (p *Page) register(name string, adapter func() queueAdapter) error {
 	if name == "" || len(name) > maxTextBytes {
-		return fmt.Errorf("typedqueue: queue name has %d bytes, want 1 to %d", len(name), maxTextBytes)
+		return fmt.Errorf("debugpage: queue name has %d bytes, want 1 to %d", len(name), maxTextBytes)
 	}
 
 	p.mu.Lock()
@@ -133,7 +119,7 @@ func (p *Page) register(name string, adapter func() queueAdapter) error {
 
 	if previous, ok := p.queues[name]; ok {
 		if q := previous.adapter(); q != nil && !q.ShuttingDown() {
-			return fmt.Errorf("typedqueue: queue name %q is already in use", name)
+			return fmt.Errorf("debugpage: queue name %q is already in use", name)
 		}
 	}
 	if p.queues == nil {

@@ -23,14 +23,14 @@ func TestWatchRejectsInvalidNames(t *testing.T) {
 
 	for _, name := range []string{"queue", "fifo", "", strings.Repeat("n", 257)} {
 		err := debugpage.Watch(p, name, new(typedqueue.Queue[int]))
-		if err == nil || !strings.HasPrefix(err.Error(), "typedqueue: ") {
-			t.Errorf("Watch(%.10q) = %v, want a typedqueue error", name, err)
+		if err == nil || !strings.HasPrefix(err.Error(), "debugpage: ") {
+			t.Errorf("Watch(%.10q) = %v, want a debugpage error", name, err)
 		}
 	}
 }
 
 func TestWatchPanicsOnNilQueue(t *testing.T) {
-	defer func() { checkEqual(t, "panic", recover(), "typedqueue: nil queue") }()
+	defer func() { checkEqual(t, "panic", recover(), "debugpage: nil queue") }()
 	debugpage.Watch[int](new(debugpage.Page), "q", nil)
 }
 
@@ -39,8 +39,11 @@ func TestWatchReusesNameAfterShutDown(t *testing.T) {
 	newQueue[int](t, p, "orders").ShutDown()
 	checkShows(t, get(t, p, ""), "orders shut down")
 
-	newFIFO(t, p, "orders")
+	fifo := newFIFO(t, p, "orders")
 	checkOmits(t, get(t, p, ""), "shut down")
+
+	fifo.ShutDown()
+	newQueue[int](t, p, "orders")
 }
 
 func TestWatchCannotTimeEarlierAttempts(t *testing.T) {
@@ -54,11 +57,11 @@ func TestWatchCannotTimeEarlierAttempts(t *testing.T) {
 		must(t, debugpage.Watch(p, "q", &q))
 		checkOmits(t, get(t, p, ""), allClear)
 		checkShows(t, get(t, p, "queue=q"), "Oldest attempt unknown")
-		checkEqual(t, "stuck", getReport(t, p, "").Queues.Items[0].Stuck, nil)
+		checkEqual(t, "stuck", getReport(t, p, "").Queues.Items[0].HasStuckItems, nil)
 
 		q.Get()
 		time.Sleep(time.Minute)
-		checkEqual(t, "stuck items", keys(getReport(t, p, "").Stuck), []string{"after"})
+		checkEqual(t, "stuck items", keys(getReport(t, p, "").StuckItems), []string{"after"})
 	})
 }
 
@@ -69,20 +72,45 @@ func TestWatchDoesNotModifyQueueWithCallbacks(t *testing.T) {
 		"OnGet":  {OnGet: callback},
 		"OnDone": {OnDone: callback},
 	} {
-		must(t, debugpage.Watch(new(debugpage.Page), name, q))
-		checkEqual(t, "TrackTime with "+name, q.TrackTime, false)
+		t.Run(name, func(t *testing.T) {
+			must(t, debugpage.Watch(new(debugpage.Page), name, q))
+			checkEqual(t, "TrackTime", q.TrackTime, false)
+		})
 	}
 }
 
-func TestWatchFIFOAcceptsDeltaFIFO(t *testing.T) {
+func TestWatchStatsAcceptsDeltaFIFO(t *testing.T) {
 	q := typedqueue.NewDeltaFIFO(func(n int) int { return n })
 	defer q.ShutDown()
 	q.Add(7)
 
 	p := new(debugpage.Page)
-	must(t, debugpage.WatchFIFO(p, "q", q))
+	must(t, debugpage.WatchStats(p, "q", q))
 	ready := getReport(t, p, "queue=q").Queues.Items[0].Contents.Ready
 	checkEqual(t, "ready keys", keys(ready), []string{"7"})
+}
+
+func TestWatchStatsKeepsQueueUntilRemoved(t *testing.T) {
+	p := new(debugpage.Page)
+	must(t, debugpage.WatchStats(p, "q", new(fixedStats)))
+
+	runtime.GC()
+	checkEqual(t, "queues after GC", names(getReport(t, p, "").Queues), []string{"q"})
+
+	p.Remove("q")
+	checkEqual(t, "queues after Remove", names(getReport(t, p, "").Queues), nil)
+}
+
+// A keyCounter has a Keys method that is unlike a FIFO's.
+type keyCounter struct{ fixedStats }
+
+func (keyCounter) Keys() int { return 0 }
+
+func TestWatchStatsIgnoresUnrelatedKeysMethod(t *testing.T) {
+	p := new(debugpage.Page)
+	must(t, debugpage.WatchStats(p, "q", keyCounter{fixedStats: fixedStats{Ready: 5}}))
+
+	checkShows(t, get(t, p, "queue=q"), "5 not listed")
 }
 
 func TestRemoveIsIdempotent(t *testing.T) {
@@ -94,7 +122,7 @@ func TestRemoveIsIdempotent(t *testing.T) {
 	checkShows(t, get(t, p, ""), "No queues are being watched.")
 }
 
-func TestPageDoesNotKeepQueuesAlive(t *testing.T) {
+func TestWatchDoesNotKeepQueuesAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
 		newQueue[int](t, p, "kept")
@@ -118,7 +146,7 @@ func TestPageIsUnlockedWhileReadingStats(t *testing.T) {
 	p := new(debugpage.Page)
 	newQueue[int](t, p, "other")
 	spy := &spyFIFO{onStats: func() { p.Remove("other") }}
-	spy.watch(t, p, "spy")
+	must(t, debugpage.WatchStats(p, "spy", spy))
 
 	get(t, p, "") // deadlocks if the page is locked
 	checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"spy"})

@@ -94,8 +94,8 @@ func (p requestParams) ToggleRefreshURL() string {
 	return p.url()
 }
 
-// DataURL returns the URL of the same report in JSON.
-func (p requestParams) DataURL() string {
+// JSONURL returns the URL of the same report in JSON.
+func (p requestParams) JSONURL() string {
 	p.JSON = true
 	p.NoRefresh = false
 	return p.url()

@@ -3,35 +3,35 @@ package debugpage
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"time"
 )
 
 // A report is the data behind a response, in either HTML or JSON. The package
 // documentation describes its fields and those of the types it contains.
 type report struct {
-	Title      string             `json:"title"`
-	At         time.Time          `json:"at"`
-	StuckAfter duration           `json:"stuckAfterSeconds"`
-	Paused     list[*queueReport] `json:"paused"`
-	Stalled    list[*queueReport] `json:"stalled"`
-	Stuck      list[itemReport]   `json:"stuck"`
-	Failing    list[itemReport]   `json:"failing"`
-	Postponed  list[itemReport]   `json:"postponed"`
-	Queues     list[*queueReport] `json:"queues"`
+	Title          string             `json:"title"`
+	At             time.Time          `json:"at"`
+	StuckAfter     duration           `json:"stuckAfterSeconds"`
+	PausedQueues   list[*queueReport] `json:"pausedQueues"`
+	StalledQueues  list[*queueReport] `json:"stalledQueues"`
+	StuckItems     list[item]         `json:"stuckItems"`
+	FailingItems   list[item]         `json:"failingItems"`
+	PostponedItems list[item]         `json:"postponedItems"`
+	Queues         list[*queueReport] `json:"queues"`
 
-	params   requestParams
+	Params   requestParams  `json:"-"`
 	selected []*queueReport // like Queues.Items, but not truncated
 }
 
 // A queueReport describes one queue in a report.
 type queueReport struct {
-	Name       string  `json:"name"`
-	ShutDown   bool    `json:"shutDown"`
-	Paused     bool    `json:"paused"`
-	Stalled    verdict `json:"stalled"`
-	Stuck      verdict `json:"stuck"`
-	Postponing verdict `json:"postponing"`
+	Name          string  `json:"name"`
+	StatsOnly     bool    `json:"statsOnly,omitempty"`
+	ShutDown      bool    `json:"shutDown"`
+	Paused        bool    `json:"paused"`
+	Stalled       verdict `json:"stalled"`
+	HasStuckItems verdict `json:"hasStuckItems"`
+	Postponing    verdict `json:"postponing"`
 
 	LongestProcessing duration `json:"longestProcessingSeconds,omitempty"`
 	UnfinishedWork    duration `json:"unfinishedWorkSeconds,omitempty"`
@@ -56,20 +56,19 @@ type queueReport struct {
 	Contents *contentsReport `json:"contents,omitempty"`
 
 	observation observation
-	snapshot    func() snapshot // expensive, so it is taken on demand and only once
 }
 
 // A counterReport is the value of a Stats counter and its recent rate.
 type counterReport struct {
 	Total     uint64   `json:"total"`
-	PerSecond *float64 `json:"perSecond"` // nil until there are two samples
+	PerSecond *float64 `json:"perSecond"` // nil without an earlier sample within rateWindow
 }
 
 // A contentsReport lists a queue's items by state.
 type contentsReport struct {
-	Processing list[itemReport] `json:"processing"`
-	Ready      list[itemReport] `json:"ready"`
-	Waiting    list[itemReport] `json:"waiting"`
+	Processing list[item] `json:"processing"`
+	Ready      list[item] `json:"ready"`
+	Waiting    list[item] `json:"waiting"`
 }
 
 // buildReport samples the queues and describes those that params selects.
@@ -96,19 +95,19 @@ func (p *Page) buildReport(params requestParams) *report {
 	if params.Queue != "" {
 		maxQueues = len(selected) // several names can have the same escaped form
 	}
-	noItems := newList[itemReport](nil, 0)
+	noItems := newList[item](nil, params, 0)
 	r := &report{
-		Title:      cmp.Or(p.Title, "Queues"),
-		At:         time.Now().UTC(),
-		StuckAfter: duration(p.stuckAfter()),
-		Paused:     newList(paused, maxQueues),
-		Stalled:    newList(stalled, maxQueues),
-		Stuck:      noItems,
-		Failing:    noItems,
-		Postponed:  noItems,
-		Queues:     newList(selected, maxQueues),
-		params:     params,
-		selected:   selected,
+		Title:          cmp.Or(p.Title, "Queues"),
+		At:             time.Now().UTC(),
+		StuckAfter:     duration(p.stuckAfter()),
+		PausedQueues:   newList(paused, params, maxQueues),
+		StalledQueues:  newList(stalled, params, maxQueues),
+		StuckItems:     noItems,
+		FailingItems:   noItems,
+		PostponedItems: noItems,
+		Queues:         newList(selected, params, maxQueues),
+		Params:         params,
+		selected:       selected,
 	}
 	r.Queues.Total = len(observations)
 
@@ -131,13 +130,15 @@ func newQueueReport(o observation, stuckAfter time.Duration) *queueReport {
 		return counterReport{Total: to, PerSecond: &perSecond}
 	}
 
-	qr := &queueReport{
-		Name:       o.name,
-		ShutDown:   o.queue.ShuttingDown(),
-		Paused:     now.Paused,
-		Stalled:    o.stalled(),
-		Stuck:      o.stuck(stuckAfter),
-		Postponing: o.recentlyPostponed(),
+	_, statsOnly := o.queue.(statsAdapter)
+	return &queueReport{
+		Name:          o.name,
+		StatsOnly:     statsOnly,
+		ShutDown:      o.queue.ShuttingDown(),
+		Paused:        now.Paused,
+		Stalled:       o.stalled(),
+		HasStuckItems: o.stuck(stuckAfter),
+		Postponing:    o.postponing(),
 
 		LongestProcessing: duration(now.LongestProcessing),
 		UnfinishedWork:    duration(now.UnfinishedWork),
@@ -160,25 +161,7 @@ func newQueueReport(o observation, stuckAfter time.Duration) *queueReport {
 		RatePeriod:     duration(period),
 
 		observation: o,
-		snapshot:    sync.OnceValue(func() snapshot { return o.queue.snapshot(stuckAfter) }),
 	}
-
-	// The counter misses an item that was postponed before the baseline and is
-	// still delayed. A snapshot finds it.
-	if !qr.Postponing.Confirmed() && qr.hasPostponedItems() {
-		qr.Postponing = verdictYes
-	}
-	return qr
-}
-
-// hasPostponedItems reports whether RetryAfter is delaying any item. It avoids
-// taking a snapshot if the Stats rule that out.
-func (qr *queueReport) hasPostponedItems() bool {
-	if qr.Delayed == 0 || qr.Postponed.Total == 0 {
-		return false
-	}
-	postponed := qr.snapshot().postponed
-	return postponed.len+postponed.unlisted > 0
 }
 
 // A severity ranks the worst problem that a queue has.
@@ -195,7 +178,7 @@ func (qr *queueReport) severity() severity {
 	switch {
 	case qr.Paused || qr.Stalled.Confirmed():
 		return severityHalted
-	case qr.Stuck.Confirmed():
+	case qr.HasStuckItems.Confirmed():
 		return severityStuck
 	case qr.Failing > 0 || qr.Postponing.Confirmed():
 		return severityRetrying
@@ -211,23 +194,25 @@ func mostUrgentFirst(a, b *queueReport) int {
 	return cmp.Compare(b.severity(), a.severity())
 }
 
-func oldestFirst(a, b itemReport) int       { return cmp.Compare(b.Age, a.Age) }
-func mostFailuresFirst(a, b itemReport) int { return cmp.Compare(b.Failures, a.Failures) }
-func soonestFirst(a, b itemReport) int      { return cmp.Compare(a.DueIn, b.DueIn) }
+func oldestFirst(a, b item) int       { return cmp.Compare(b.Age, a.Age) }
+func mostFailuresFirst(a, b item) int { return cmp.Compare(b.Failures, a.Failures) }
+func soonestFirst(a, b item) int      { return cmp.Compare(a.DueIn, b.DueIn) }
 
 // listProblems collects the stuck, failing and postponed items of all selected
 // queues, including the queues beyond the limit.
 func (r *report) listProblems() {
-	filter := r.params.KeyFilter
-	limit := r.params.problemLimit()
+	limit := r.Params.problemLimit()
 	for _, qr := range r.selected {
-		if !qr.Stuck.Confirmed() && qr.Failing == 0 && !qr.hasPostponedItems() {
+		mayHaveFailing := qr.Failing > 0 || qr.StatsOnly
+		if !qr.HasStuckItems.Confirmed() && !mayHaveFailing && !qr.observation.mayHavePostponedItems() {
 			continue
 		}
-		s := qr.snapshot()
-		r.Stuck.merge(listItems(qr.Name, s.stuck, filter, limit), limit, oldestFirst)
-		r.Failing.merge(listItems(qr.Name, s.failing, filter, limit), limit, mostFailuresFirst)
-		r.Postponed.merge(listItems(qr.Name, s.postponed, filter, limit), limit, soonestFirst)
+
+		s := qr.observation.snapshot()
+		take := func(items lazyItems) list[item] { return listItems(qr.Name, items, r.Params, limit) }
+		r.StuckItems.merge(take(s.stuck), limit, oldestFirst)
+		r.FailingItems.merge(take(s.failing), limit, mostFailuresFirst)
+		r.PostponedItems.merge(take(s.postponed), limit, soonestFirst)
 	}
 }
 
@@ -235,16 +220,16 @@ func (r *report) listProblems() {
 // of the response, a search across queues yields at most maxLimit items in all.
 func (r *report) listContents() {
 	remaining := maxLimit
-	take := func(qr *queueReport, items lazyItems) list[itemReport] {
-		l := listItems(qr.Name, items, r.params.KeyFilter, min(r.params.listLimit(), remaining))
-		if r.params.Queue == "" {
+	take := func(qr *queueReport, items lazyItems) list[item] {
+		l := listItems(qr.Name, items, r.Params, min(r.Params.listLimit(), remaining))
+		if r.Params.Queue == "" {
 			remaining -= len(l.Items)
 		}
 		return l
 	}
 
 	for _, qr := range r.Queues.Items {
-		s := qr.snapshot()
+		s := qr.observation.snapshot()
 		qr.Contents = &contentsReport{
 			Processing: take(qr, s.processing),
 			Ready:      take(qr, s.ready),
@@ -253,7 +238,7 @@ func (r *report) listContents() {
 	}
 }
 
-// notFound reports whether the request names a queue that does not exist.
-func (r *report) notFound() bool {
-	return r.params.Queue != "" && len(r.selected) == 0
+// NotFound reports whether the request names a queue that does not exist.
+func (r *report) NotFound() bool {
+	return r.Params.Queue != "" && len(r.selected) == 0
 }

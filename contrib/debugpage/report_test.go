@@ -21,14 +21,16 @@ func TestPausedQueueIsReportedEvenWhenEmpty(t *testing.T) {
 
 	resume := q.Pause()
 	for _, query := range []string{"", "queue=orders", "limit=1", "key=x"} {
-		page := get(t, p, query)
-		checkShows(t, page, "1 paused – Queues", "1 queue is paused", "orders (0 ready)")
-		checkOmits(t, page, allClear)
+		t.Run("?"+query, func(t *testing.T) {
+			page := get(t, p, query)
+			checkShows(t, page, "1 paused – Queues", "1 queue is paused", "orders (0 ready)")
+			checkOmits(t, page, allClear)
+		})
 	}
 	checkOmits(t, get(t, p, "name=healthy"), allClear)
 
 	r := getReport(t, p, "")
-	checkEqual(t, "paused queues", names(r.Paused), []string{"orders"})
+	checkEqual(t, "paused queues", names(r.PausedQueues), []string{"orders"})
 	checkEqual(t, "order of queues", names(r.Queues), []string{"orders", "healthy"})
 
 	resume()
@@ -62,37 +64,54 @@ func TestStallIsNotRuledOutWithoutRecentSamples(t *testing.T) {
 	// The first sample is still in the history after two minutes, but has
 	// expired after an hour.
 	for _, gap := range []time.Duration{2 * time.Minute, time.Hour} {
-		synctest.Test(t, func(t *testing.T) {
-			p := new(debugpage.Page)
-			q := newQueue[int](t, p, "orders")
-			checkShows(t, get(t, p, ""), allClear)
-			q.Add(1)
+		t.Run(gap.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := new(debugpage.Page)
+				q := newQueue[int](t, p, "orders")
+				checkShows(t, get(t, p, ""), allClear)
+				q.Add(1)
 
-			time.Sleep(gap)
-			checkShows(t, get(t, p, ""), "Not enough history")
-			checkOmits(t, get(t, p, ""), allClear)
-			checkEqual(t, "stalled", getReport(t, p, "").Queues.Items[0].Stalled, nil)
+				time.Sleep(gap)
+				checkShows(t, get(t, p, ""), "Not enough history")
+				checkOmits(t, get(t, p, ""), allClear)
+				checkEqual(t, "stalled", getReport(t, p, "").Queues.Items[0].Stalled, nil)
 
-			time.Sleep(time.Minute)
-			checkShows(t, get(t, p, ""), "1 queue is stalled")
-			checkOmits(t, get(t, p, ""), "Not enough history")
+				time.Sleep(time.Minute)
+				checkShows(t, get(t, p, ""), "1 queue is stalled")
+				checkOmits(t, get(t, p, ""), "Not enough history")
+			})
 		})
 	}
 }
 
 func TestQueueWithoutKeysIsReportedFromStats(t *testing.T) {
 	p := new(debugpage.Page)
-	spy := &spyFIFO{stats: typedqueue.Stats{Ready: 5, Processing: 1, LongestProcessing: time.Hour}}
-	spy.watch(t, p, "q")
+	q := fixedStats{Ready: 5, Processing: 2, LongestProcessing: time.Hour}
+	must(t, debugpage.WatchStats(p, "q", q))
 
-	checkShows(t, get(t, p, ""), "Stuck 1", "q stuck")
+	checkShows(t, get(t, p, ""), "Stuck at least 1", "q stuck")
 	checkShows(t, get(t, p, "queue=q"), "Ready 5 by priority", "5 not listed")
 	checkOmits(t, get(t, p, "queue=q"), "Showing")
 
 	for _, query := range []string{"queue=q", "key=x"} {
-		got := getReport(t, p, query).Queues.Items[0].Contents.Ready
-		checkEqual(t, "ready items for ?"+query, got, list[item]{Total: 5, Unlisted: 5, Items: []item{}})
+		t.Run("?"+query, func(t *testing.T) {
+			got := getReport(t, p, query).Queues.Items[0].Contents.Ready
+			checkEqual(t, "ready items", got, list[item]{Total: 5, Unlisted: 5, Items: []item{}})
+		})
 	}
+}
+
+func TestStatsAloneDoNotRuleOutFailingItems(t *testing.T) {
+	// A client-go queue reports this when all of its items are in backoff.
+	p := new(debugpage.Page)
+	must(t, debugpage.WatchStats(p, "q", fixedStats{Adds: 3, Completed: 3, Retries: 3}))
+
+	page := get(t, p, "")
+	checkOmits(t, page, allClear)
+	checkShows(t, page, "Failing items may go unnoticed")
+	checkRow(t, page, "q", cells{"Ready": "0", "Delayed": "unknown", "Failing": "unknown"})
+	checkShows(t, get(t, p, "queue=q"), "Failing unknown", "Scheduled or delayed unknown")
+	checkEqual(t, "lowerBound", getReport(t, p, "").FailingItems.LowerBound, true)
 }
 
 func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
@@ -106,7 +125,8 @@ func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
 		checkShows(t, get(t, p, ""), allClear)
 
 		time.Sleep(time.Nanosecond)
-		checkShows(t, get(t, p, ""), "1 stuck – Queues", "slow orders 1m0s")
+		checkShows(t, get(t, p, ""), "1 stuck – Queues")
+		checkRow(t, get(t, p, ""), "slow", cells{"Queue": "orders", "Age": "1m0s"})
 		checkOmits(t, get(t, p, ""), allClear)
 		checkShows(t, get(t, p, "queue=orders"), "orders stuck", "Oldest attempt 1m0s")
 
@@ -136,7 +156,7 @@ func TestStuckItemsAreListedOldestFirst(t *testing.T) {
 			"name=x":  {"second", "fourth"},
 			"key=th":  {"third", "fourth"},
 		} {
-			checkEqual(t, "stuck items for ?"+query, keys(getReport(t, p, query).Stuck), want)
+			checkEqual(t, "stuck items for ?"+query, keys(getReport(t, p, query).StuckItems), want)
 		}
 		checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"y", "x", "idle"})
 		checkShows(t, get(t, p, "limit=1"), "Showing 1 of 4.")
@@ -161,22 +181,25 @@ func TestFailingItemsAreListedInEveryState(t *testing.T) {
 		})
 
 		time.Sleep(4 * time.Second) // attempts start after 0, 1 and 3 seconds
-		checkEqual(t, "failing items", getReport(t, p, "").Failing.Items, []item{
+		checkEqual(t, "failing items", getReport(t, p, "").FailingItems.Items, []item{
 			{Queue: "q", Key: "broken", Failures: 3, Error: "timeout…", State: "waiting", DueInSeconds: 3},
 			{Queue: "q", Key: "busy", Failures: 2, Error: "quota", State: "waiting", DueInSeconds: 59},
 			{Queue: "q", Key: "slow", Failures: 1, Error: "timeout…", State: "processing"},
 		})
-		checkEqual(t, "filtered items", keys(getReport(t, p, "key=bu").Failing), []string{"busy"})
-		checkEqual(t, "limited items", keys(getReport(t, p, "limit=1").Failing), []string{"broken"})
-		checkShows(t, get(t, p, "queue=q"), "broken timeout… q 3 in 3s")
+		checkEqual(t, "filtered items", keys(getReport(t, p, "key=bu").FailingItems), []string{"busy"})
+		checkEqual(t, "limited items", keys(getReport(t, p, "limit=1").FailingItems), []string{"broken"})
+
+		page := get(t, p, "queue=q")
+		checkRow(t, page, "broken", cells{"Queue": "q", "Failures": "3", "Next attempt": "in 3s"})
+		checkShows(t, get(t, p, "key=slow"), "timeout…")
 		checkOmits(t, get(t, p, ""), allClear)
 
 		q.Pause()
 		time.Sleep(4 * time.Second)
-		checkShows(t, get(t, p, ""), "broken timeout… q 3 ready")
+		checkRow(t, get(t, p, ""), "broken", cells{"Failures": "3", "Next attempt": "ready"})
 
 		q.ShutDown()
-		checkEqual(t, "state", getReport(t, p, "key=busy").Failing.Items[0].State, "idle")
+		checkEqual(t, "state", getReport(t, p, "key=busy").FailingItems.Items[0].State, "failed")
 	})
 }
 
@@ -193,7 +216,7 @@ func TestPostponedItemIsListed(t *testing.T) {
 		q.Debounce("debounced", time.Hour, time.Hour)
 
 		time.Sleep(10 * time.Minute)
-		checkEqual(t, "postponed items", keys(getReport(t, p, "").Postponed), []string{"throttled"})
+		checkEqual(t, "postponed items", keys(getReport(t, p, "").PostponedItems), []string{"throttled"})
 		checkShows(t, get(t, p, ""), "Postponed 1", "retry after 1h0m0s", "in 50m0s", "q postponing")
 		checkOmits(t, get(t, p, ""), allClear)
 
@@ -229,7 +252,7 @@ func TestPastPostponementIsNotReported(t *testing.T) {
 		spy := &spyFIFO{
 			stats: typedqueue.Stats{Processing: 1, LongestProcessing: time.Second, Postponed: 1},
 		}
-		spy.watch(t, p, "q")
+		must(t, debugpage.WatchStats(p, "q", spy))
 
 		// One sample does not show whether the counter is still rising.
 		page := get(t, p, "")
@@ -246,20 +269,41 @@ func TestFIFORetriesAreCounted(t *testing.T) {
 		"Failing 1":   errors.New("failed"),
 		"Postponed 1": typedqueue.RetryAfter(time.Hour, nil),
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			p := new(debugpage.Page)
-			q := newFIFO(t, p, "q")
-			q.Replace([]string{"a", "b"})
-			q.Pop(t.Context(), func(string, string, bool) error { return result })
+		t.Run(heading, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := new(debugpage.Page)
+				q := newFIFO(t, p, "q")
+				q.Replace([]string{"a", "b"})
+				q.Pop(t.Context(), func(string, string, bool) error { return result })
 
-			checkShows(t, get(t, p, ""), heading, "1 not listed")
-			checkOmits(t, get(t, p, ""), allClear)
+				checkShows(t, get(t, p, ""), heading, "1 not listed")
+				checkOmits(t, get(t, p, ""), allClear)
 
-			lists := getReport(t, p, "queue=q").Queues.Items[0].Contents
-			checkEqual(t, "waiting keys", keys(lists.Waiting), []string{"a"})
-			checkEqual(t, "ready keys", keys(lists.Ready), []string{"b"})
+				lists := getReport(t, p, "queue=q").Queues.Items[0].Contents
+				checkEqual(t, "waiting keys", keys(lists.Waiting), []string{"a"})
+				checkEqual(t, "ready keys", keys(lists.Ready), []string{"b"})
+			})
 		})
 	}
+}
+
+func TestFIFOPostponementsAreLowerBoundWhileKeysFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// One failing key is in flight, and another key is postponed.
+		p := new(debugpage.Page)
+		spy := &spyFIFO{stats: typedqueue.Stats{Processing: 1, Failing: 1, Delayed: 1, Postponed: 1}}
+		must(t, debugpage.WatchStats(p, "q", spy))
+		get(t, p, "") // the baseline for the Postponed counter
+		time.Sleep(time.Second)
+
+		r := getReport(t, p, "")
+		checkEqual(t, "lowerBound", r.PostponedItems.LowerBound, true)
+		checkEqual(t, "postponing", r.Queues.Items[0].Postponing, nil)
+
+		spy.stats.Delayed++
+		spy.stats.Postponed++
+		checkShows(t, get(t, p, ""), "Postponed at least 1")
+	})
 }
 
 func TestBusyFIFOMayBeStuck(t *testing.T) {
@@ -286,7 +330,7 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
 		spy := new(spyFIFO)
-		spy.watch(t, p, "q")
+		must(t, debugpage.WatchStats(p, "q", spy))
 		checkShows(t, get(t, p, "queue=q"), "Completed/s – no data yet")
 
 		time.Sleep(10 * time.Second)
@@ -299,9 +343,15 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 			Adds:       60,
 			Completed:  70,
 		}
-		checkShows(t, get(t, p, ""),
-			"Processing Ready Scheduled Delayed Failing Adds/s Completed/s",
-			"1 2 3 4 5 6.00 7.00")
+		checkRow(t, get(t, p, ""), "q failing", cells{
+			"Processing":  "1",
+			"Ready":       "2",
+			"Scheduled":   "3",
+			"Delayed":     "4",
+			"Failing":     "5",
+			"Adds/s":      "6.00",
+			"Completed/s": "7.00",
+		})
 		checkShows(t, get(t, p, "queue=q"),
 			"Processing 1", "Ready 2", "Scheduled 3", "Delayed 4", "Failing 5",
 			"Adds/s 6.00", "Completed/s 7.00")
@@ -318,7 +368,7 @@ func TestPageShowsEveryCounter(t *testing.T) {
 			p := new(debugpage.Page)
 			spy := new(spyFIFO)
 			reflect.ValueOf(&spy.stats).Elem().FieldByIndex(field.Index).SetUint(4242)
-			spy.watch(t, p, "q")
+			must(t, debugpage.WatchStats(p, "q", spy))
 
 			for row := range strings.SplitSeq(get(t, p, "queue=q"), "<tr>") {
 				text := strings.ReplaceAll(visibleText(row), " ", "")
@@ -344,7 +394,9 @@ func TestQueuesCanBeFiltered(t *testing.T) {
 		"queue=second": {"second"},
 		"limit=1":      {"first"},
 	} {
-		checkEqual(t, "queues for ?"+query, names(getReport(t, p, query).Queues), want)
+		t.Run("?"+query, func(t *testing.T) {
+			checkEqual(t, "queues", names(getReport(t, p, query).Queues), want)
+		})
 	}
 	checkShows(t, get(t, p, "name=none"), "Queues 0 of 2", "No queue matches the filter.")
 	checkShows(t, get(t, p, "limit=1&key=a"), "Showing 1 of 2.", "Only the queues shown were searched.")
@@ -358,7 +410,9 @@ func TestQueuesAreFoundByEscapedName(t *testing.T) {
 	}
 
 	for _, query := range []string{"queue=%5Cx00&limit=1", "name=%5Cx00"} {
-		checkEqual(t, "queues for ?"+query, names(getReport(t, p, query).Queues), want)
+		t.Run("?"+query, func(t *testing.T) {
+			checkEqual(t, "queues", names(getReport(t, p, query).Queues), want)
+		})
 	}
 
 	// A browser cannot submit a NUL byte.
@@ -412,11 +466,13 @@ func TestLimitAppliesToEachList(t *testing.T) {
 		"key=9&limit=1000": {Total: size, Matching: 309, Listed: 309},
 		"key=none":         {Total: size},
 	} {
-		lists := getReport(t, p, "queue=q&"+query).Queues.Items[0].Contents
-		for _, l := range []list[item]{lists.Processing, lists.Ready, lists.Waiting} {
-			got := counts{Total: l.Total, Matching: l.Matching, Listed: len(l.Items)}
-			checkEqual(t, "counts for ?"+query, got, want)
-		}
+		t.Run("?"+query, func(t *testing.T) {
+			lists := getReport(t, p, "queue=q&"+query).Queues.Items[0].Contents
+			for _, l := range []list[item]{lists.Processing, lists.Ready, lists.Waiting} {
+				got := counts{Total: l.Total, Matching: l.Matching, Listed: len(l.Items)}
+				checkEqual(t, "counts", got, want)
+			}
+		})
 	}
 	checkShows(t, get(t, p, "queue=q"), "Showing 100 of 1,200. Show more")
 	checkOmits(t, get(t, p, "queue=q&limit=1000"), "Show more")
@@ -477,7 +533,7 @@ func TestItemsAreCopiedOnlyWhenShown(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := new(debugpage.Page)
 			spy := &spyFIFO{stats: tt.stats}
-			spy.watch(t, p, "q")
+			must(t, debugpage.WatchStats(p, "q", spy))
 
 			get(t, p, tt.query)
 			checkEqual(t, "calls to Keys", spy.keysCalls, tt.want)

@@ -89,7 +89,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	report := p.buildReport(params)
 	status := http.StatusOK
-	if report.notFound() {
+	if report.NotFound() {
 		status = http.StatusNotFound
 	}
 	contentType, render := "text/html; charset=utf-8", renderHTML
@@ -119,13 +119,13 @@ func (p *Page) allowsHost(host string) bool {
 }
 
 func renderHTML(w io.Writer, r *report) error {
-	return pageTemplate.Execute(w, newPageView(r))
+	return pageTemplate.Execute(w, r)
 }
 
 func renderJSON(w io.Writer, r *report) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "\t")
-	if r.notFound() {
+	if r.NotFound() {
 		return enc.Encode(map[string]string{"error": "no such queue"})
 	}
 	return enc.Encode(r)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -97,18 +98,22 @@ func TestInvalidParametersAreRejected(t *testing.T) {
 		"limit=0", "limit=1001", "limit=x", "refresh=on", "format=xml",
 		"key=%zz", "key=a;b", "key=" + strings.Repeat("k", 1025),
 	} {
-		w := request(new(debugpage.Page), http.MethodGet, "/?"+query)
-		checkEqual(t, "status for ?"+query, w.Code, http.StatusBadRequest)
-		checkSecurityHeaders(t, w.Header())
+		t.Run(fmt.Sprintf("%.12s", query), func(t *testing.T) {
+			w := request(new(debugpage.Page), http.MethodGet, "/?"+query)
+			checkEqual(t, "status", w.Code, http.StatusBadRequest)
+			checkSecurityHeaders(t, w.Header())
+		})
 	}
 }
 
 func TestOtherMethodsAreRejected(t *testing.T) {
 	for _, method := range []string{http.MethodPost, http.MethodDelete, http.MethodOptions} {
-		w := request(new(debugpage.Page), method, "/")
-		checkEqual(t, "status for "+method, w.Code, http.StatusMethodNotAllowed)
-		checkEqual(t, "Allow", w.Header().Get("Allow"), "GET, HEAD")
-		checkSecurityHeaders(t, w.Header())
+		t.Run(method, func(t *testing.T) {
+			w := request(new(debugpage.Page), method, "/")
+			checkEqual(t, "status", w.Code, http.StatusMethodNotAllowed)
+			checkEqual(t, "Allow", w.Header().Get("Allow"), "GET, HEAD")
+			checkSecurityHeaders(t, w.Header())
+		})
 	}
 }
 
@@ -128,7 +133,9 @@ func TestOnlyLoopbackAndListedHostsAreServed(t *testing.T) {
 		"localhost", "localhost:8080", "127.0.0.1:8080", "127.1.2.3", "[::1]", "[::1]:8080",
 		"queues.example.com", "queues.example.com:8080", "192.168.1.5:80", "[fd00::5]:80",
 	} {
-		checkEqual(t, "status for "+host, requestAs(host).Code, http.StatusOK)
+		t.Run(host, func(t *testing.T) {
+			checkEqual(t, "status", requestAs(host).Code, http.StatusOK)
+		})
 	}
 
 	for _, host := range []string{
@@ -136,10 +143,12 @@ func TestOnlyLoopbackAndListedHostsAreServed(t *testing.T) {
 		"127.0.0.1.example.com", "localhost.example.com:80", "example.com:localhost",
 		"127.0.0.1@example.com",
 	} {
-		w := requestAs(host)
-		checkEqual(t, "status for "+host, w.Code, http.StatusForbidden)
-		checkShows(t, w.Body.String(), "add it to Page.Hosts")
-		checkOmits(t, w.Body.String(), "secret")
+		t.Run(host, func(t *testing.T) {
+			w := requestAs(host)
+			checkEqual(t, "status", w.Code, http.StatusForbidden)
+			checkShows(t, w.Body.String(), "add it to Page.Hosts")
+			checkOmits(t, w.Body.String(), "secret")
+		})
 	}
 }
 
@@ -209,23 +218,25 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 		`' onfocus='alert(1)' autofocus='`,
 		"<!--", "\x00", "\x1b", "\u009b", "\u202e", "\u2028", "\xff",
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			p := &debugpage.Page{StuckAfter: time.Millisecond}
-			q := newQueue[string](t, p, text)
-			q.AddAll(text+"stuck", text+"failing")
-			q.Get()
-			startRunner(t, q, func(context.Context, string) error { return errors.New(text) })
-			time.Sleep(time.Millisecond)
-			q.Pause()
-			q.Add(text + "ready")
+		t.Run(url.QueryEscape(text), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := &debugpage.Page{StuckAfter: time.Millisecond}
+				q := newQueue[string](t, p, text)
+				q.AddAll(text+"stuck", text+"failing")
+				q.Get()
+				startRunner(t, q, func(context.Context, string) error { return errors.New(text) })
+				time.Sleep(time.Millisecond)
+				q.Pause()
+				q.Add(text + "ready")
 
-			for _, param := range []string{"queue", "name", "key"} {
-				page := get(t, p, param+"="+url.QueryEscape(text))
-				checkShows(t, page, "1 paused", "1 stuck", "Failing 1")
-				if strings.Contains(formValue.ReplaceAllString(page, ""), text) {
-					t.Errorf("%s=%q: the page contains the text unescaped", param, text)
+				for _, param := range []string{"queue", "name", "key"} {
+					page := get(t, p, param+"="+url.QueryEscape(text))
+					checkShows(t, page, "1 paused", "1 stuck", "Failing 1")
+					if strings.Contains(formValue.ReplaceAllString(page, ""), text) {
+						t.Errorf("%s=%q: the page contains the text unescaped", param, text)
+					}
 				}
-			}
+			})
 		})
 	}
 }

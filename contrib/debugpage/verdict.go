@@ -76,8 +76,34 @@ func (o *observation) stalled() verdict {
 	return verdictUnknown // the wait began before the first sample
 }
 
+// postponing determines whether the queue has recently postponed an item, or
+// RetryAfter is still delaying one that has no failures. It may take a snapshot.
+func (o *observation) postponing() verdict {
+	recently := o.recentlyPostponed()
+	if recently == verdictYes || !o.mayHavePostponedItems() {
+		return recently
+	}
+
+	// The counter misses an item that was postponed before the baseline and is
+	// still delayed.
+	switch items := o.snapshot().postponed; {
+	case items.len+items.unlisted > 0:
+		return verdictYes
+	case items.lowerBound:
+		return verdictUnknown
+	default:
+		return recently
+	}
+}
+
+// mayHavePostponedItems reports whether, judging by the Stats alone, RetryAfter
+// could be delaying an item.
+func (o *observation) mayHavePostponedItems() bool {
+	return o.current.Delayed > 0 && o.current.Postponed > 0
+}
+
 // recentlyPostponed determines whether an attempt has returned RetryAfter since
-// the baseline, and work remains.
+// the baseline, and work remains. That work need not be the postponed item.
 func (o *observation) recentlyPostponed() verdict {
 	now := o.current
 	before, period := o.baseline()

@@ -1,97 +1,56 @@
 package debugpage
 
-import "time"
+import "slices"
 
 // This file holds the types and methods that only the HTML template uses.
 
-// noValue is displayed in place of a value that does not apply.
-const noValue = "–"
+// These are displayed in place of a value.
+const (
+	noValue      = "–"       // it does not apply
+	unknownValue = "unknown" // the queue does not report it
+)
 
-// A pageView is a report prepared for the template.
-type pageView struct {
-	Title      string
-	At         time.Time
-	StuckAfter duration
-	Params     requestParams
-	NotFound   bool
-
-	Paused, Stalled, Queues   listView[*queueReport]
-	Stuck, Failing, Postponed listView[itemReport]
-
-	// Each of these is true if it holds for any selected queue.
-	HasProblems  bool
-	Postponing   bool
-	StuckUnknown bool
-	NeedsHistory bool // too few samples to tell if it is stalled or postponing
+// HasProblems reports whether any selected queue is known to have a problem.
+func (r *report) HasProblems() bool {
+	return slices.ContainsFunc(r.selected, func(qr *queueReport) bool {
+		return qr.severity() != severityNone
+	})
 }
 
-func newPageView(r *report) *pageView {
-	v := &pageView{
-		Title:      r.Title,
-		At:         r.At,
-		StuckAfter: r.StuckAfter,
-		Params:     r.params,
-		NotFound:   r.notFound(),
-		Paused:     r.Paused.view(r.params),
-		Stalled:    r.Stalled.view(r.params),
-		Queues:     r.Queues.view(r.params),
-		Stuck:      r.Stuck.view(r.params),
-		Failing:    r.Failing.view(r.params),
-		Postponed:  r.Postponed.view(r.params),
-	}
-	for _, qr := range r.selected {
-		if qr.severity() != severityNone {
-			v.HasProblems = true
-		}
-		if qr.Postponing.Confirmed() {
-			v.Postponing = true
-		}
-		if qr.Stuck == verdictUnknown {
-			v.StuckUnknown = true
-		}
-		if qr.Stalled == verdictUnknown || qr.Postponing == verdictUnknown {
-			v.NeedsHistory = true
-		}
-	}
-	return v
+// Postponing reports whether any selected queue is known to be postponing items.
+func (r *report) Postponing() bool {
+	return slices.ContainsFunc(r.selected, func(qr *queueReport) bool {
+		return qr.Postponing.Confirmed()
+	})
 }
 
-// A listView is a list together with the parameters that its links preserve.
-type listView[E any] struct {
-	list[E]
-	Params requestParams
+// StuckUnknown reports whether any selected queue may have unnoticed stuck items.
+func (r *report) StuckUnknown() bool {
+	return slices.ContainsFunc(r.selected, func(qr *queueReport) bool {
+		return qr.HasStuckItems == verdictUnknown
+	})
 }
 
-func (l list[E]) view(params requestParams) listView[E] {
-	return listView[E]{list: l, Params: params}
+// NeedsHistory reports whether any selected queue has too few samples to tell
+// whether it is stalled or postponing items.
+func (r *report) NeedsHistory() bool {
+	return slices.ContainsFunc(r.selected, func(qr *queueReport) bool {
+		return qr.Stalled == verdictUnknown || (qr.Postponing == verdictUnknown && qr.RatePeriod == 0)
+	})
 }
 
 // Size returns the number to show in the list's heading. A search leaves out
 // the unlisted items, because there is no telling whether they match.
-func (v listView[E]) Size() int {
-	if v.Params.KeyFilter != "" {
-		return v.Matching
+func (l list[E]) Size() int {
+	if l.Params.KeyFilter != "" {
+		return l.Matching
 	}
-	return v.Matching + v.Unlisted
+	return l.Matching + l.Unlisted
 }
 
 // Truncated reports whether a limit has cut the list short.
-func (v listView[E]) Truncated() bool {
-	return len(v.Items) < v.Matching
-}
-
-// A contentsView is a contentsReport prepared for the template.
-type contentsView struct {
-	Processing, Ready, Waiting listView[itemReport]
-}
-
-// View returns a view of c whose links preserve params.
-func (c *contentsReport) View(params requestParams) contentsView {
-	return contentsView{
-		Processing: c.Processing.view(params),
-		Ready:      c.Ready.view(params),
-		Waiting:    c.Waiting.view(params),
-	}
+func (l list[E]) Truncated() bool {
+	return len(l.Items) < l.Matching
 }
 
 // HasMatches reports whether any item matches the filter.
@@ -99,19 +58,16 @@ func (c *contentsReport) HasMatches() bool {
 	return c.Processing.Matching+c.Ready.Matching+c.Waiting.Matching > 0
 }
 
-// Status describes the item's state as precisely as it is known.
-func (ir itemReport) Status() string {
+// NextAttempt formats the time until the item becomes ready, if that is known,
+// and otherwise its state.
+func (it item) NextAttempt() string {
 	switch {
-	case ir.Age > 0:
-		return ir.Age.String()
-	case ir.Position > 0:
-		return formatCount(ir.Position)
-	case ir.State == stateWaiting && ir.DueIn > 0:
-		return "in " + ir.DueIn.String()
-	case ir.State == stateIdle:
+	case it.State == stateWaiting && it.DueIn > 0:
+		return "in " + it.DueIn.String()
+	case it.State == stateFailed:
 		return noValue
 	default:
-		return string(ir.State)
+		return string(it.State)
 	}
 }
 
@@ -129,10 +85,18 @@ func (qr *queueReport) OldestAge() string {
 	case qr.LongestProcessing > 0:
 		return qr.LongestProcessing.String()
 	case qr.Processing > 0:
-		return "unknown"
+		return unknownValue
 	default:
 		return noValue
 	}
+}
+
+// OptionalGauge formats the value of a gauge that not every queue measures.
+func (qr *queueReport) OptionalGauge(n int) string {
+	if qr.StatsOnly && n == 0 {
+		return unknownValue
+	}
+	return formatCount(n)
 }
 
 // ReadyChart returns the chart for the queue's row in the overview.
@@ -163,9 +127,9 @@ func (qr *queueReport) Figures() []figure {
 		rateFigure("Adds/s", qr.Adds, adds, top),
 		rateFigure("Completed/s", qr.Completed, completed, top),
 		qr.gaugeFigure("Ready", func(s sample) int { return s.Ready }),
-		qr.gaugeFigure("Scheduled", func(s sample) int { return s.Scheduled }),
-		qr.gaugeFigure("Delayed", func(s sample) int { return s.Delayed }),
-		qr.gaugeFigure("Failing", func(s sample) int { return s.Failing }),
+		qr.optionalGaugeFigure("Scheduled", func(s sample) int { return s.Scheduled }),
+		qr.optionalGaugeFigure("Delayed", func(s sample) int { return s.Delayed }),
+		qr.optionalGaugeFigure("Failing", func(s sample) int { return s.Failing }),
 	}
 }
 
@@ -176,7 +140,7 @@ func (qr *queueReport) oldestFigure() figure {
 		Value: qr.OldestAge(),
 		Peak:  duration(ages.peak()).String(),
 		Chart: ages.draw(ages.peak()),
-		Alert: qr.Stuck.Confirmed(),
+		Alert: qr.HasStuckItems.Confirmed(),
 	}
 }
 
@@ -188,6 +152,13 @@ func (qr *queueReport) gaugeFigure(name string, gauge func(sample) int) figure {
 		Peak:  formatCount(int(values.peak())),
 		Chart: values.draw(values.peak()),
 	}
+}
+
+func (qr *queueReport) optionalGaugeFigure(name string, gauge func(sample) int) figure {
+	if qr.StatsOnly && gauge(qr.observation.current) == 0 {
+		return figure{Name: name, Value: unknownValue, Chart: series{}.draw(0)}
+	}
+	return qr.gaugeFigure(name, gauge)
 }
 
 func rateFigure(name string, c counterReport, rates series, top float64) figure {

@@ -59,7 +59,7 @@ func recordShop(t *testing.T, queries ...string) recording {
 
 		catalog := typedqueue.NewDeltaFIFO(func(sku string) string { return sku })
 		defer catalog.ShutDown()
-		must(t, debugpage.WatchFIFO(p, "catalog", catalog))
+		must(t, debugpage.WatchStats(p, "catalog", catalog))
 
 		time.Sleep(50 * time.Millisecond) // keeps samples from coinciding with additions
 		go p.Record(ctx)
