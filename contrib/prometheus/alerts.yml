@@ -35,6 +35,21 @@ groups:
       summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} has spent {{ humanizeDuration $value }} on one attempt.'
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueworkerstuck
 
+  # A FIFO or DeltaFIFO reports the age of its attempts as zero, so the previous
+  # rule cannot see a hung consumer. This one does, unless other consumers keep
+  # completing attempts.
+  - alert: WorkQueueNoProgress
+    expr: |
+      workqueue_processing > 0
+      and workqueue_longest_running_processor_seconds == 0
+      and rate(workqueue_completed_total[5m]) == 0
+    for: 10m
+    labels:
+      severity: critical
+    annotations:
+      summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} has attempts in flight but completes none.'
+      runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuenoprogress
+
   # The queue has not been empty for 15 minutes and is longer than it was then.
   # Working through a burst does not count as growth.
   - alert: WorkQueueBacklogGrowing

@@ -108,6 +108,46 @@ tests:
   - alertname: WorkQueueWorkerStuck
     eval_time: 16m
 
+- name: a hung consumer is detected in a queue that does not measure time
+  interval: 1m
+  input_series:
+  - series: workqueue_processing{name="hung", instance="a"}
+    values: 1x20
+  - series: workqueue_longest_running_processor_seconds{name="hung", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="hung", instance="a"}
+    values: 7x15 8
+  - series: workqueue_processing{name="busy", instance="a"}
+    values: 1x20
+  - series: workqueue_longest_running_processor_seconds{name="busy", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="busy", instance="a"}
+    values: 0+1x20
+  - series: workqueue_processing{name="idle", instance="a"}
+    values: 0x20
+  - series: workqueue_longest_running_processor_seconds{name="idle", instance="a"}
+    values: 0x20
+  - series: workqueue_completed_total{name="idle", instance="a"}
+    values: 7x20
+  - series: workqueue_processing{name="timed", instance="a"}
+    values: 1x20
+  - series: workqueue_longest_running_processor_seconds{name="timed", instance="a"}
+    values: 1+60x20
+  - series: workqueue_completed_total{name="timed", instance="a"}
+    values: 7x20
+  alert_rule_test:
+  - alertname: WorkQueueNoProgress
+    eval_time: 10m
+  - alertname: WorkQueueNoProgress
+    eval_time: 11m
+    exp_alerts:
+    - exp_labels: {severity: critical, name: hung, instance: a}
+      exp_annotations:
+        summary: Queue hung on a has attempts in flight but completes none.
+        runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuenoprogress
+  - alertname: WorkQueueNoProgress
+    eval_time: 16m
+
 - name: a burst or a steady backlog is not growth
   interval: 1m
   input_series:

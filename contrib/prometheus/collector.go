@@ -3,6 +3,7 @@ package prometheus
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,20 +21,29 @@ type collector struct {
 	queues map[string]watchedQueue // by name
 }
 
-// A watchedQueue refers to a queue without keeping it alive.
+// A watchedQueue is a collector's record of one queue.
 type watchedQueue struct {
-	resolve   func() (q queue, ok bool) // ok is false once q is garbage collected
-	watchedAt time.Time                 // exported as the creation time of its counters
+	resolve   func() (q statsSource, ok bool) // ok is false once q is garbage collected
+	watchedAt time.Time                       // exported as the creation time of its counters
 }
 
-// A queue is a Queue, FIFO or DeltaFIFO of any element type.
-type queue interface {
+// A statsSource is a queue of any kind.
+type statsSource interface {
 	Stats() typedqueue.Stats
-	ShuttingDown() bool
+}
+
+// shuttingDown reports whether q is known to have been shut down.
+func shuttingDown(q statsSource) bool {
+	s, ok := q.(interface{ ShuttingDown() bool })
+	return ok && s.ShuttingDown()
 }
 
 // collectorFor returns the collector of registry, registering one if necessary.
 func collectorFor(registry prometheus.Registerer) (*collector, error) {
+	if registry == nil {
+		panic("queueprom: nil registry")
+	}
+
 	c := &collector{
 		queueDuration: newDurationHistogram("workqueue_queue_duration_seconds",
 			"Time that items spent waiting for a worker."),
@@ -52,8 +62,13 @@ func collectorFor(registry prometheus.Registerer) (*collector, error) {
 			return existing, nil
 		}
 	}
-	return nil, fmt.Errorf("typedqueue: registering metrics "+
-		"(to share a registry with Kubernetes, use prometheus.WrapRegistererWithPrefix): %w", err)
+
+	// The client library has no error type for a conflict between metric names.
+	var hint string
+	if strings.Contains(err.Error(), "same fully-qualified name") {
+		hint = " (to share a registry with Kubernetes, use prometheus.WrapRegistererWithPrefix)"
+	}
+	return nil, fmt.Errorf("queueprom: registering metrics%s: %w", hint, err)
 }
 
 // add starts exporting w under name, unless a running queue has that name.
@@ -62,8 +77,8 @@ func (c *collector) add(name string, w watchedQueue) error {
 	defer c.mu.Unlock()
 
 	if previous, ok := c.queues[name]; ok {
-		if q, ok := previous.resolve(); ok && !q.ShuttingDown() {
-			return fmt.Errorf("typedqueue: queue name %q is already in use", name)
+		if q, ok := previous.resolve(); ok && !shuttingDown(q) {
+			return fmt.Errorf("queueprom: queue name %q is already in use", name)
 		}
 		c.removeLocked(name)
 	}

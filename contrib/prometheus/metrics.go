@@ -30,7 +30,7 @@ var statsMetrics = []statsMetric{
 		"Pending AddAfter and RequeueAfter additions.",
 		func(s typedqueue.Stats) float64 { return float64(s.Scheduled) }),
 	gauge("workqueue_delayed",
-		"Items held back by backoff, RetryAfter, Debounce or MinInterval.",
+		"Items held back by backoff, RetryAfter, Debounce, MinInterval or a recent discard.",
 		func(s typedqueue.Stats) float64 { return float64(s.Delayed) }),
 	gauge("workqueue_failing",
 		"Items with a nonzero failure count.",

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -23,7 +22,6 @@ import (
 type fakeQueue struct{ stats typedqueue.Stats }
 
 func (q *fakeQueue) Stats() typedqueue.Stats { return q.stats }
-func (q *fakeQueue) ShuttingDown() bool      { return false }
 
 func TestEachStatHasItsOwnMetric(t *testing.T) {
 	q := &fakeQueue{stats: typedqueue.Stats{
@@ -45,9 +43,8 @@ func TestEachStatHasItsOwnMetric(t *testing.T) {
 		LongestProcessing: 1500 * time.Millisecond,
 		UnfinishedWork:    2500 * time.Millisecond,
 	}}
-	defer runtime.KeepAlive(q)
 	registry := prometheus.NewPedanticRegistry()
-	if err := queueprom.WatchFIFO(registry, "orders", q); err != nil {
+	if err := queueprom.WatchStats(registry, "orders", q); err != nil {
 		t.Fatal(err)
 	}
 

@@ -32,6 +32,17 @@ func TestWatchReportsConflictingMetrics(t *testing.T) {
 	}
 }
 
+func TestWatchSuggestsPrefixOnlyForConflicts(t *testing.T) {
+	// Registration fails because the metrics already have this label.
+	labels := prometheus.Labels{"name": "shop"}
+	registry := prometheus.WrapRegistererWith(labels, prometheus.NewRegistry())
+
+	err := queueprom.Watch(registry, "orders", new(typedqueue.Queue[int]))
+	if err == nil || strings.Contains(err.Error(), "WrapRegistererWithPrefix") {
+		t.Errorf("Watch() = %v, want an error that does not suggest a prefix", err)
+	}
+}
+
 func TestWrappedRegistererAddsLabels(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	shards := map[string]string{"orders": "east", "invoices": "east", "emails": "west"}

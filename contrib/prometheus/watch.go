@@ -39,13 +39,21 @@ import (
 // fields and before using q.
 //
 // Watch does not keep q alive. The metrics remain until q is garbage collected,
-// or until it has been shut down and another queue takes its name.
+// [Remove] is called, or q has been shut down and another queue takes its name.
 //
 // Watch returns an error, and leaves q unchanged, if name is empty, is not
 // valid UTF-8 or is in use, or if registry has conflicting metrics. It panics
 // if registry or q is nil.
 func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqueue.Queue[T]) error {
-	c, err := register(registry, name, q)
+	if q == nil {
+		panic("queueprom: nil queue")
+	}
+
+	ref := weak.Make(q)
+	c, err := register(registry, name, func() (statsSource, bool) {
+		q := ref.Value()
+		return q, q != nil
+	})
 	if err != nil {
 		return err
 	}
@@ -54,47 +62,52 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 	return nil
 }
 
-// WatchFIFO is like [Watch] for a [*typedqueue.FIFO] or [*typedqueue.DeltaFIFO],
-// which may already be in use. These queues do not measure time, so they have
-// no histograms and report the age of their attempts as zero.
-func WatchFIFO[Q any, P QueuePointer[Q]](registry prometheus.Registerer, name string, q P) error {
-	_, err := register(registry, name, q)
+// WatchStats is like [Watch] for anything that reports Stats, such as a FIFO, a
+// DeltaFIFO or an adapter for another library's queue. It may be called while q
+// is in use. It exports no histograms, and whatever q does not measure, such as
+// the age of a FIFO's attempts, is exported as zero.
+//
+// Unlike Watch, WatchStats keeps q alive until [Remove] is called. If q has a
+// method ShuttingDown() bool, another queue can also replace it once that
+// reports true.
+//
+// The methods of q must be safe for concurrent use, and must not use registry.
+func WatchStats(
+	registry prometheus.Registerer, name string, q interface{ Stats() typedqueue.Stats },
+) error {
+	if q == nil {
+		panic("queueprom: nil queue")
+	}
+
+	_, err := register(registry, name, func() (statsSource, bool) { return q, true })
 	return err
 }
 
-// QueuePointer is the constraint on the queue passed to [WatchFIFO]. Pointers to
-// [typedqueue.FIFO] and [typedqueue.DeltaFIFO] satisfy it, and so can an adapter
-// for another kind of queue. Q is the type pointed to, which is needed to make a
-// weak pointer. It is inferred.
-type QueuePointer[Q any] interface {
-	*Q
-	Stats() typedqueue.Stats
-	ShuttingDown() bool
+// Remove stops exporting the metrics of the named queue, if it is present. The
+// queue itself is not affected. The registry must be one that has been passed
+// to [Watch] or [WatchStats].
+func Remove(registry prometheus.Registerer, name string) {
+	c, err := collectorFor(registry)
+	if err != nil {
+		return // a registry that rejects the collector has no queues
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.removeLocked(name)
 }
 
-// register adds q to the collector of registry and returns that collector.
-func register[Q any, P QueuePointer[Q]](
-	registry prometheus.Registerer, name string, q P,
+// register adds a queue to the collector of registry and returns that collector.
+func register(
+	registry prometheus.Registerer, name string, resolve func() (statsSource, bool),
 ) (*collector, error) {
-	if registry == nil {
-		panic("typedqueue: nil registry")
-	}
-	if q == nil {
-		panic("typedqueue: nil queue")
-	}
 	if name == "" || !utf8.ValidString(name) {
-		return nil, fmt.Errorf("typedqueue: queue name %q is empty or not valid UTF-8", name)
+		return nil, fmt.Errorf("queueprom: queue name %q is empty or not valid UTF-8", name)
 	}
 
 	c, err := collectorFor(registry)
 	if err != nil {
 		return nil, err
-	}
-
-	ref := weak.Make((*Q)(q))
-	resolve := func() (queue, bool) {
-		q := P(ref.Value())
-		return q, q != nil
 	}
 	if err := c.add(name, watchedQueue{resolve: resolve, watchedAt: time.Now()}); err != nil {
 		return nil, err

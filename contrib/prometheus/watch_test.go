@@ -53,7 +53,7 @@ func TestWatchRejectsInvalidAndDuplicateNames(t *testing.T) {
 	for _, name := range []string{"", "\xff", "a\xc3", "taken"} {
 		var q typedqueue.Queue[int]
 		err := queueprom.Watch(registry, name, &q)
-		if err == nil || !strings.HasPrefix(err.Error(), "typedqueue: queue name") {
+		if err == nil || !strings.HasPrefix(err.Error(), "queueprom: queue name") {
 			t.Errorf("Watch(%q) = %v, want an error about the name", name, err)
 		}
 		if q.OnGet != nil || q.OnDone != nil {
@@ -68,8 +68,8 @@ func TestWatchPanicsOnNilArguments(t *testing.T) {
 		queue    *typedqueue.Queue[int]
 		want     string
 	}{
-		{queue: new(typedqueue.Queue[int]), want: "typedqueue: nil registry"},
-		{registry: prometheus.NewRegistry(), want: "typedqueue: nil queue"},
+		{queue: new(typedqueue.Queue[int]), want: "queueprom: nil registry"},
+		{registry: prometheus.NewRegistry(), want: "queueprom: nil queue"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.want, func(t *testing.T) {
@@ -83,12 +83,12 @@ func TestWatchPanicsOnNilArguments(t *testing.T) {
 	}
 }
 
-func TestWatchFIFOExportsNoHistograms(t *testing.T) {
+func TestWatchStatsExportsNoHistograms(t *testing.T) {
 	q := typedqueue.NewFIFO(identity)
 	defer q.ShutDown()
 	q.Replace([]int{1, 2, 3})
 	registry := prometheus.NewPedanticRegistry()
-	if err := queueprom.WatchFIFO(registry, "orders", q); err != nil {
+	if err := queueprom.WatchStats(registry, "orders", q); err != nil {
 		t.Fatal(err)
 	}
 
@@ -121,41 +121,49 @@ func TestShutDownQueueKeepsMetricsUntilReplaced(t *testing.T) {
 }
 
 func TestWatchDoesNotKeepQueuesAlive(t *testing.T) {
-	tests := map[string]func(prometheus.Registerer) error{
-		"RateLimitingQueue": func(registry prometheus.Registerer) error {
-			var q typedqueue.RateLimitingQueue[int]
-			err := queueprom.Watch(registry, "dropped", &q.Queue)
-			q.AddAll(1, 2)
-			q.AddAfter(3, time.Hour)
-			q.Get()
-			return err
-		},
-		"FIFO": func(registry prometheus.Registerer) error {
-			return queueprom.WatchFIFO(registry, "dropped", typedqueue.NewFIFO(identity))
-		},
-		"DeltaFIFO": func(registry prometheus.Registerer) error {
-			return queueprom.WatchFIFO(registry, "dropped", typedqueue.NewDeltaFIFO(identity))
-		},
+	registry := prometheus.NewPedanticRegistry()
+	newWatchedQueue(t, registry, "kept")
+	watchAndDrop := func() error {
+		var q typedqueue.RateLimitingQueue[int]
+		err := queueprom.Watch(registry, "dropped", &q.Queue)
+		q.AddAll(1, 2)
+		q.AddAfter(3, time.Hour)
+		q.Get()
+		return err
 	}
-	for name, watchAndDrop := range tests {
-		t.Run(name, func(t *testing.T) {
-			registry := prometheus.NewPedanticRegistry()
-			newWatchedQueue(t, registry, "kept")
-			if err := watchAndDrop(registry); err != nil {
-				t.Fatal(err)
-			}
+	if err := watchAndDrop(); err != nil {
+		t.Fatal(err)
+	}
 
-			if !collectGarbageUntil(func() bool { return watchAndDrop(registry) == nil }) {
-				t.Error("the name of an unreachable queue is still in use")
-			}
-			if !collectGarbageUntil(func() bool { return len(gather(t, registry, "dropped")) == 0 }) {
-				t.Error("an unreachable queue still has metrics")
-			}
-			if len(gather(t, registry, "kept")) == 0 {
-				t.Error("a reachable queue has lost its metrics")
-			}
-		})
+	if !collectGarbageUntil(func() bool { return watchAndDrop() == nil }) {
+		t.Error("the name of an unreachable queue is still in use")
 	}
+	if !collectGarbageUntil(func() bool { return len(gather(t, registry, "dropped")) == 0 }) {
+		t.Error("an unreachable queue still has metrics")
+	}
+	if len(gather(t, registry, "kept")) == 0 {
+		t.Error("a reachable queue has lost its metrics")
+	}
+}
+
+func TestWatchStatsKeepsQueueUntilRemoved(t *testing.T) {
+	registry := prometheus.NewPedanticRegistry()
+	q := &fakeQueue{stats: typedqueue.Stats{Ready: 3}}
+	if err := queueprom.WatchStats(registry, "orders", q); err != nil {
+		t.Fatal(err)
+	}
+
+	runtime.GC()
+	checkValues(t, registry, "orders", map[string]float64{"workqueue_depth": 3})
+	if err := queueprom.WatchStats(registry, "orders", new(fakeQueue)); err == nil {
+		t.Error("WatchStats() = nil for a name in use, want an error")
+	}
+
+	queueprom.Remove(registry, "orders")
+	if got := gather(t, registry, "orders"); len(got) > 0 {
+		t.Errorf("got %d metrics after Remove, want none", len(got))
+	}
+	newWatchedQueue(t, registry, "orders") // the name is available again
 }
 
 // collectGarbageUntil reports whether cond holds within a few GC cycles.
