@@ -58,22 +58,19 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 		panic("debugpage: nil queue")
 	}
 
+	// A queue that already tracks time may be in use, so avoid a racy write.
+	// For the same reason, write before the page can read the queue.
+	if !q.TrackTime && q.OnGet == nil && q.OnDone == nil {
+		q.TrackTime = true
+	}
+
 	ref := weak.Make(q)
-	adapter := func() queueAdapter {
+	return p.register(name, func() queueAdapter {
 		if q := ref.Value(); q != nil {
 			return workQueueAdapter[T]{Queue: q}
 		}
 		return nil
-	}
-	if err := p.register(name, adapter); err != nil {
-		return err
-	}
-
-	// A queue that already tracks time may be in use, so avoid a racy write.
-	if !q.TrackTime && q.OnGet == nil && q.OnDone == nil {
-		q.TrackTime = true
-	}
-	return nil
+	})
 }
 
 // WatchStats is like [Watch] for anything that reports Stats, such as a FIFO, a

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -71,10 +72,12 @@ func collectorFor(registry prometheus.Registerer) (*collector, error) {
 	return nil, fmt.Errorf("queueprom: registering metrics%s: %w", hint, err)
 }
 
-// add starts exporting w under name, unless a running queue has that name.
-func (c *collector) add(name string, w watchedQueue) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// addLocked starts exporting a queue under name, unless the name is invalid or
+// belongs to a running queue.
+func (c *collector) addLocked(name string, resolve func() (statsSource, bool)) error {
+	if name == "" || !utf8.ValidString(name) {
+		return fmt.Errorf("queueprom: queue name %q is empty or not valid UTF-8", name)
+	}
 
 	if previous, ok := c.queues[name]; ok {
 		if q, ok := previous.resolve(); ok && !shuttingDown(q) {
@@ -82,7 +85,7 @@ func (c *collector) add(name string, w watchedQueue) error {
 		}
 		c.removeLocked(name)
 	}
-	c.queues[name] = w
+	c.queues[name] = watchedQueue{resolve: resolve, watchedAt: time.Now()}
 	return nil
 }
 

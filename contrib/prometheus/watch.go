@@ -22,9 +22,7 @@
 package prometheus
 
 import (
-	"fmt"
 	"time"
-	"unicode/utf8"
 	"weak"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -48,13 +46,22 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 	if q == nil {
 		panic("queueprom: nil queue")
 	}
+	c, err := collectorFor(registry)
+	if err != nil {
+		return err
+	}
 
 	ref := weak.Make(q)
-	c, err := register(registry, name, func() (statsSource, bool) {
+	resolve := func() (statsSource, bool) {
 		q := ref.Value()
 		return q, q != nil
-	})
-	if err != nil {
+	}
+
+	// Stats reads the callbacks, so keep scrapes out until they are set.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if err := c.addLocked(name, resolve); err != nil {
 		return err
 	}
 	q.OnGet = withObserver(c.queueDuration.WithLabelValues(name), q.OnGet)
@@ -78,9 +85,14 @@ func WatchStats(
 	if q == nil {
 		panic("queueprom: nil queue")
 	}
+	c, err := collectorFor(registry)
+	if err != nil {
+		return err
+	}
 
-	_, err := register(registry, name, func() (statsSource, bool) { return q, true })
-	return err
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.addLocked(name, func() (statsSource, bool) { return q, true })
 }
 
 // Remove stops exporting the metrics of the named queue, if it is present. The
@@ -95,24 +107,6 @@ func Remove(registry prometheus.Registerer, name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.removeLocked(name)
-}
-
-// register adds a queue to the collector of registry and returns that collector.
-func register(
-	registry prometheus.Registerer, name string, resolve func() (statsSource, bool),
-) (*collector, error) {
-	if name == "" || !utf8.ValidString(name) {
-		return nil, fmt.Errorf("queueprom: queue name %q is empty or not valid UTF-8", name)
-	}
-
-	c, err := collectorFor(registry)
-	if err != nil {
-		return nil, err
-	}
-	if err := c.add(name, watchedQueue{resolve: resolve, watchedAt: time.Now()}); err != nil {
-		return nil, err
-	}
-	return c, nil
 }
 
 // withObserver returns an OnGet or OnDone callback that passes its duration
