@@ -55,7 +55,7 @@ type watchedQueue struct {
 // garbage collected. Watch panics if q is nil.
 func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 	if q == nil {
-		panic("debugpage: nil queue")
+		panic("typedqueue: nil queue")
 	}
 
 	// A queue that already tracks time may be in use, so avoid a racy write.
@@ -91,7 +91,7 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 // The methods of q must be safe for concurrent use.
 func WatchStats(p *Page, name string, q interface{ Stats() typedqueue.Stats }) error {
 	if q == nil {
-		panic("debugpage: nil queue")
+		panic("typedqueue: nil queue")
 	}
 
 	adapter := adaptStatsSource(q)

@@ -30,7 +30,7 @@ func TestWatchRejectsInvalidNames(t *testing.T) {
 }
 
 func TestWatchPanicsOnNilQueue(t *testing.T) {
-	defer func() { checkEqual(t, "panic", recover(), "debugpage: nil queue") }()
+	defer func() { checkEqual(t, "panic", recover(), "typedqueue: nil queue") }()
 	debugpage.Watch[int](new(debugpage.Page), "q", nil)
 }
 

@@ -46,12 +46,12 @@ type Prefixes struct {
 func (p Prefixes) check() {
 	all := []string{p.Objects, p.Effects, p.Members}
 	if slices.Contains(all, "") {
-		panic("etcd: empty prefix")
+		panic("typedqueue: empty prefix")
 	}
 	for i, a := range all {
 		for j, b := range all {
 			if i != j && strings.HasPrefix(a, b) {
-				panic(fmt.Sprintf("etcd: prefix %q begins with prefix %q", a, b))
+				panic(fmt.Sprintf("typedqueue: prefix %q begins with prefix %q", a, b))
 			}
 		}
 	}
@@ -180,13 +180,13 @@ var errAlreadyRunning = errors.New("etcd: controller is already running")
 func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) error {
 	switch {
 	case reconcile == nil:
-		panic("etcd: nil reconcile function")
+		panic("typedqueue: nil reconcile function")
 	case c.TTL < 0:
-		panic("etcd: negative Controller.TTL")
+		panic("typedqueue: negative Controller.TTL")
 	case c.Workers < 0:
-		panic("etcd: negative Controller.Workers")
+		panic("typedqueue: negative Controller.Workers")
 	case c.MaxAttempts < 0:
-		panic("etcd: negative Controller.MaxAttempts")
+		panic("typedqueue: negative Controller.MaxAttempts")
 	}
 	if !c.running.CompareAndSwap(false, true) {
 		return errAlreadyRunning

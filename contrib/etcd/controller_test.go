@@ -277,37 +277,37 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 		{
 			name: "nil client",
 			call: func() { Source(nil, "/s/", decodeString) },
-			want: "etcd: nil client",
+			want: "typedqueue: nil client",
 		},
 		{
 			name: "empty prefix",
 			call: func() { Source(client, "", decodeString) },
-			want: "etcd: empty prefix",
+			want: "typedqueue: empty prefix",
 		},
 		{
 			name: "nil decode",
 			call: func() { Source[string](client, "/s/", nil) },
-			want: "etcd: nil decode function",
+			want: "typedqueue: nil decode function",
 		},
 		{
 			name: "nested prefixes",
 			call: func() { withPrefixes("/s/", "/e/", "/s/m/") },
-			want: `etcd: prefix "/s/m/" begins with prefix "/s/"`,
+			want: `typedqueue: prefix "/s/m/" begins with prefix "/s/"`,
 		},
 		{
 			name: "equal prefixes",
 			call: func() { withPrefixes("/s/", "/s/", "/m/") },
-			want: `etcd: prefix "/s/" begins with prefix "/s/"`,
+			want: `typedqueue: prefix "/s/" begins with prefix "/s/"`,
 		},
 		{
 			name: "missing prefix",
 			call: func() { withPrefixes("/s/", "/e/", "") },
-			want: "etcd: empty prefix",
+			want: "typedqueue: empty prefix",
 		},
 		{
 			name: "nil reconcile",
 			call: func() { newTestController(client).Run(t.Context(), nil) },
-			want: "etcd: nil reconcile function",
+			want: "typedqueue: nil reconcile function",
 		},
 		{
 			name: "negative TTL",
@@ -316,7 +316,7 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 				c.TTL = -time.Second
 				c.Run(t.Context(), succeed)
 			},
-			want: "etcd: negative Controller.TTL",
+			want: "typedqueue: negative Controller.TTL",
 		},
 		{
 			name: "negative Workers",
@@ -325,7 +325,7 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 				c.Workers = -1
 				c.Run(t.Context(), succeed)
 			},
-			want: "etcd: negative Controller.Workers",
+			want: "typedqueue: negative Controller.Workers",
 		},
 		{
 			name: "negative MaxAttempts",
@@ -334,7 +334,7 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 				c.MaxAttempts = -1
 				c.Run(t.Context(), succeed)
 			},
-			want: "etcd: negative Controller.MaxAttempts",
+			want: "typedqueue: negative Controller.MaxAttempts",
 		},
 	}
 	for _, tt := range tests {

@@ -66,11 +66,11 @@ type DecodeFunc[V any] func(value []byte) (V, error)
 func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) typedqueue.Source[Object[V]] {
 	switch {
 	case client == nil:
-		panic("etcd: nil client")
+		panic("typedqueue: nil client")
 	case prefix == "":
-		panic("etcd: empty prefix")
+		panic("typedqueue: empty prefix")
 	case decode == nil:
-		panic("etcd: nil decode function")
+		panic("typedqueue: nil decode function")
 	}
 	s := &source[V]{client: client, prefix: prefix, decode: decode}
 	return s.run

@@ -18,7 +18,7 @@ import (
 // WrapManager panics if mgr is nil.
 func WrapManager(mgr manager.Manager) manager.Manager {
 	if mgr == nil {
-		panic("kube: nil manager")
+		panic("typedqueue: nil manager")
 	}
 	return queueReplacingManager{Manager: mgr}
 }

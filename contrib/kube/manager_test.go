@@ -78,5 +78,5 @@ func TestWrapManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
 }
 
 func TestWrapManagerPanicsOnNil(t *testing.T) {
-	checkPanic(t, "kube: nil manager", func() { kube.WrapManager(nil) })
+	checkPanic(t, "typedqueue: nil manager", func() { kube.WrapManager(nil) })
 }

@@ -28,10 +28,10 @@ func ReportMetrics[T comparable](
 	provider workqueue.MetricsProvider, name string, q *typedqueue.Queue[T],
 ) (update func()) {
 	if provider == nil {
-		panic("kube: nil MetricsProvider")
+		panic("typedqueue: nil MetricsProvider")
 	}
 	if q == nil {
-		panic("kube: nil queue")
+		panic("typedqueue: nil queue")
 	}
 
 	r := &statsReporter{

@@ -153,10 +153,10 @@ func TestReportMetricsIsExactAfterConcurrentUpdates(t *testing.T) {
 }
 
 func TestReportMetricsPanicsOnNil(t *testing.T) {
-	checkPanic(t, "kube: nil MetricsProvider", func() {
+	checkPanic(t, "typedqueue: nil MetricsProvider", func() {
 		kube.ReportMetrics(nil, "pods", new(typedqueue.Queue[int]))
 	})
-	checkPanic(t, "kube: nil queue", func() {
+	checkPanic(t, "typedqueue: nil queue", func() {
 		kube.ReportMetrics[int](new(kube.StatsProvider), "pods", nil)
 	})
 }

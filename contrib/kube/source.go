@@ -32,7 +32,7 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 // Source panics if lw is nil.
 func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 	if lw == nil {
-		panic("kube: nil ListerWatcher")
+		panic("typedqueue: nil ListerWatcher")
 	}
 
 	// All calls share one Reflector, which remembers the latest resource

@@ -213,5 +213,5 @@ func TestSourceRejectsListWithWrongType(t *testing.T) {
 }
 
 func TestSourcePanicsOnNil(t *testing.T) {
-	checkPanic(t, "kube: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
+	checkPanic(t, "typedqueue: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
 }

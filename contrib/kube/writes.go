@@ -48,10 +48,10 @@ func WaitForWrite[T metav1.Object](
 	get func(ctx context.Context, name string, options metav1.GetOptions) (T, error),
 ) error {
 	if store == nil {
-		panic("kube: nil store")
+		panic("typedqueue: nil store")
 	}
 	if get == nil {
-		panic("kube: nil get function")
+		panic("typedqueue: nil get function")
 	}
 
 	// The store has caught up once it reaches any version that is known to

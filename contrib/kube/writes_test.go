@@ -290,10 +290,10 @@ func TestWaitForWritePanicsOnNil(t *testing.T) {
 	store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 	pod := newPod("a", "")
 
-	checkPanic(t, "kube: nil store", func() {
+	checkPanic(t, "typedqueue: nil store", func() {
 		kube.WaitForWrite(t.Context(), nil, pod, new(fakePodClient).Get)
 	})
-	checkPanic(t, "kube: nil get function", func() {
+	checkPanic(t, "typedqueue: nil get function", func() {
 		kube.WaitForWrite(t.Context(), store, pod, nil)
 	})
 }

@@ -42,7 +42,7 @@ func shuttingDown(q statsSource) bool {
 // collectorFor returns the collector of registry, registering one if necessary.
 func collectorFor(registry prometheus.Registerer) (*collector, error) {
 	if registry == nil {
-		panic("queueprom: nil registry")
+		panic("typedqueue: nil registry")
 	}
 
 	c := &collector{

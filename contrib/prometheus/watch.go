@@ -44,7 +44,7 @@ import (
 // if registry or q is nil.
 func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqueue.Queue[T]) error {
 	if q == nil {
-		panic("queueprom: nil queue")
+		panic("typedqueue: nil queue")
 	}
 	c, err := collectorFor(registry)
 	if err != nil {
@@ -83,7 +83,7 @@ func WatchStats(
 	registry prometheus.Registerer, name string, q interface{ Stats() typedqueue.Stats },
 ) error {
 	if q == nil {
-		panic("queueprom: nil queue")
+		panic("typedqueue: nil queue")
 	}
 	c, err := collectorFor(registry)
 	if err != nil {

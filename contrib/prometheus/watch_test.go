@@ -68,8 +68,8 @@ func TestWatchPanicsOnNilArguments(t *testing.T) {
 		queue    *typedqueue.Queue[int]
 		want     string
 	}{
-		{queue: new(typedqueue.Queue[int]), want: "queueprom: nil registry"},
-		{registry: prometheus.NewRegistry(), want: "queueprom: nil queue"},
+		{queue: new(typedqueue.Queue[int]), want: "typedqueue: nil registry"},
+		{registry: prometheus.NewRegistry(), want: "typedqueue: nil queue"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.want, func(t *testing.T) {
