@@ -174,7 +174,7 @@ func processingItems[T comparable](
 
 func waitingItems[T comparable](items []typedqueue.WaitingItem[T]) lazyItems {
 	return lazyItems{len: len(items), at: func(i int) item {
-		return newItem(items[i], stateWaiting)
+		return itemFromWaiting(items[i], stateWaiting)
 	}}
 }
 
@@ -206,11 +206,11 @@ func failingItems[T comparable](s typedqueue.Snapshot[T]) lazyItems {
 
 	return lazyItems{len: len(s.Failing), at: func(i int) item {
 		w := s.Failing[i]
-		return newItem(w, states[w.Item])
+		return itemFromWaiting(w, states[w.Item])
 	}}
 }
 
-func newItem[T comparable](w typedqueue.WaitingItem[T], state itemState) item {
+func itemFromWaiting[T comparable](w typedqueue.WaitingItem[T], state itemState) item {
 	return item{
 		value:    w.Item,
 		err:      w.Err,

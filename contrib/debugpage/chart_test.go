@@ -2,6 +2,7 @@ package debugpage
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -88,6 +89,29 @@ func TestRateChartsShareOneScale(t *testing.T) {
 	for name, rates := range map[string]series{"Adds/s": {1: 20}, "Completed/s": {1: 10}} {
 		if diff := cmp.Diff(rates.draw(top), charts[name]); diff != "" {
 			t.Errorf("%s chart mismatch (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestOldestAttemptIsChartedOnlyIfMeasured(t *testing.T) {
+	tests := []struct {
+		age      time.Duration
+		wantData bool
+	}{
+		{age: 0, wantData: false},
+		{age: time.Second, wantData: true},
+	}
+	emptyChart := series{}.draw(0)
+	for _, tt := range tests {
+		stats := typedqueue.Stats{Processing: 1, LongestProcessing: tt.age}
+		qr := queueReport{observation: *newObservation(sampleAt(1, stats))}
+
+		f := qr.oldestFigure()
+		if got := f.Peak != ""; got != tt.wantData {
+			t.Errorf("age %v: figure has a peak = %t, want %t", tt.age, got, tt.wantData)
+		}
+		if got := f.Chart != emptyChart; got != tt.wantData {
+			t.Errorf("age %v: chart has data = %t, want %t", tt.age, got, tt.wantData)
 		}
 	}
 }

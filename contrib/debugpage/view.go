@@ -135,13 +135,20 @@ func (qr *queueReport) Figures() []figure {
 
 func (qr *queueReport) oldestFigure() figure {
 	ages := qr.observation.gaugeSeries(func(s sample) float64 { return float64(s.LongestProcessing) })
-	return figure{
+	f := figure{
 		Name:  "Oldest attempt",
 		Value: qr.OldestAge(),
-		Peak:  duration(ages.peak()).String(),
-		Chart: ages.draw(ages.peak()),
+		Chart: series{}.draw(0),
 		Alert: qr.HasStuckItems.Confirmed(),
 	}
+
+	// A queue that does not track time reports every age as zero. Leave the
+	// chart empty unless the queue has measured at least one attempt.
+	if peak := ages.peak(); peak > 0 {
+		f.Peak = duration(peak).String()
+		f.Chart = ages.draw(peak)
+	}
+	return f
 }
 
 func (qr *queueReport) gaugeFigure(name string, gauge func(sample) int) figure {

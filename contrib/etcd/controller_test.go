@@ -348,3 +348,21 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 		})
 	}
 }
+
+func TestCommitAfterMembershipEndsIsFenced(t *testing.T) {
+	// This client has no connection, and panics if Commit sends a request.
+	c := newTestController(new(clientv3.Client))
+	m := joinAlone(t, c.shard)
+
+	var commitErr error
+	c.process(t.Context(), selfKey, func(ctx context.Context, task *Task[string]) error {
+		c.shard.end(m, errLeaseExpired)
+		<-ctx.Done()
+		_, commitErr = task.Commit(ctx, clientv3.OpDelete(task.EffectKey()))
+		return commitErr
+	})
+
+	if !errors.Is(commitErr, ErrFenced) {
+		t.Errorf("Commit() = %v, want %v", commitErr, ErrFenced)
+	}
+}

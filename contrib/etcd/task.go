@@ -80,6 +80,12 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 	// task could end in between, and the revision could be that of the handoff.
 	reportRev := t.membership.reportRev.Load()
 	for !t.ended.Load() {
+		// The end of the membership also cancels the task's context. Check first,
+		// or the client would report the cancellation instead of ErrFenced.
+		if t.membership.ctx.Err() != nil {
+			return nil, fmt.Errorf("%w: the membership of %q has ended", ErrFenced, t.Member)
+		}
+
 		noNewReport := clientv3.Compare(clientv3.ModRevision(t.recordKey()), "=", reportRev)
 		resp, err := t.client.Txn(ctx).
 			If(append(t.Guards(), noNewReport)...).

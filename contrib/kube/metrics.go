@@ -166,5 +166,11 @@ type providerWithoutDepth struct {
 }
 
 func (providerWithoutDepth) NewDepthMetric(string) workqueue.GaugeMetric {
-	return new(countMetric)
+	return noopGauge{}
 }
+
+// A noopGauge is a gauge that discards its updates.
+type noopGauge struct{}
+
+func (noopGauge) Inc() {}
+func (noopGauge) Dec() {}

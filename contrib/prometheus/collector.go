@@ -24,8 +24,8 @@ type collector struct {
 
 // A watchedQueue is a collector's record of one queue.
 type watchedQueue struct {
-	resolve   func() (q statsSource, ok bool) // ok is false once q is garbage collected
-	watchedAt time.Time                       // exported as the creation time of its counters
+	resolve func() (q statsSource, ok bool) // ok is false once q is garbage collected
+	created time.Time                       // when the counters started; zero if unknown
 }
 
 // A statsSource is a queue of any kind.
@@ -39,28 +39,60 @@ func shuttingDown(q statsSource) bool {
 	return ok && s.ShuttingDown()
 }
 
+// registrationMu keeps collectorFor from returning a collector that
+// lookupCollector is about to unregister.
+var registrationMu sync.Mutex
+
 // collectorFor returns the collector of registry, registering one if necessary.
 func collectorFor(registry prometheus.Registerer) (*collector, error) {
+	registrationMu.Lock()
+	defer registrationMu.Unlock()
+
+	c, _, err := registerLocked(registry)
+	return c, err
+}
+
+// lookupCollector returns the collector of registry, or nil if there is none.
+// A Registerer has no lookup method, so the only way to find a collector is to
+// try to register a duplicate.
+func lookupCollector(registry prometheus.Registerer) *collector {
+	registrationMu.Lock()
+	defer registrationMu.Unlock()
+
+	c, isNew, err := registerLocked(registry)
+	if err != nil {
+		return nil // the registry does not accept this package's metrics
+	}
+	if isNew {
+		registry.Unregister(c)
+		return nil
+	}
+	return c
+}
+
+// registerLocked registers and returns a new collector. If registry already has
+// a collector, registerLocked returns the existing collector instead.
+func registerLocked(registry prometheus.Registerer) (c *collector, isNew bool, err error) {
 	if registry == nil {
 		panic("typedqueue: nil registry")
 	}
 
-	c := &collector{
+	c = &collector{
 		queueDuration: newDurationHistogram("workqueue_queue_duration_seconds",
 			"Time that items spent waiting for a worker."),
 		workDuration: newDurationHistogram("workqueue_work_duration_seconds",
 			"Duration of attempts."),
 		queues: make(map[string]watchedQueue),
 	}
-	err := registry.Register(c)
+	err = registry.Register(c)
 	if err == nil {
-		return c, nil
+		return c, true, nil
 	}
 
 	var duplicate prometheus.AlreadyRegisteredError
 	if errors.As(err, &duplicate) {
 		if existing, ok := duplicate.ExistingCollector.(*collector); ok {
-			return existing, nil
+			return existing, false, nil
 		}
 	}
 
@@ -69,12 +101,12 @@ func collectorFor(registry prometheus.Registerer) (*collector, error) {
 	if strings.Contains(err.Error(), "same fully-qualified name") {
 		hint = " (to share a registry with Kubernetes, use prometheus.WrapRegistererWithPrefix)"
 	}
-	return nil, fmt.Errorf("queueprom: registering metrics%s: %w", hint, err)
+	return nil, false, fmt.Errorf("queueprom: registering metrics%s: %w", hint, err)
 }
 
 // addLocked starts exporting a queue under name, unless the name is invalid or
 // belongs to a running queue.
-func (c *collector) addLocked(name string, resolve func() (statsSource, bool)) error {
+func (c *collector) addLocked(name string, w watchedQueue) error {
 	if name == "" || !utf8.ValidString(name) {
 		return fmt.Errorf("queueprom: queue name %q is empty or not valid UTF-8", name)
 	}
@@ -85,7 +117,7 @@ func (c *collector) addLocked(name string, resolve func() (statsSource, bool)) e
 		}
 		c.removeLocked(name)
 	}
-	c.queues[name] = watchedQueue{resolve: resolve, watchedAt: time.Now()}
+	c.queues[name] = w
 	return nil
 }
 
@@ -118,7 +150,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		}
 		stats := q.Stats()
 		for _, m := range statsMetrics {
-			ch <- m.sample(stats, name, w.watchedAt)
+			ch <- m.sample(stats, name, w.created)
 		}
 	}
 	c.queueDuration.Collect(ch)

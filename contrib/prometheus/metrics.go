@@ -92,7 +92,7 @@ func counter(name, help string, value func(typedqueue.Stats) float64) statsMetri
 // sample returns the value of m in s, labeled with the name of the queue. A
 // counter also carries the time at which it was created.
 func (m statsMetric) sample(s typedqueue.Stats, queueName string, created time.Time) prometheus.Metric {
-	if m.valueType == prometheus.CounterValue {
+	if m.valueType == prometheus.CounterValue && !created.IsZero() {
 		return prometheus.MustNewConstMetricWithCreatedTimestamp(
 			m.desc, m.valueType, m.value(s), created, queueName)
 	}

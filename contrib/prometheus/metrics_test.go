@@ -184,6 +184,23 @@ func TestCountersCarryCreationTime(t *testing.T) {
 	})
 }
 
+func TestWatchStatsCountersHaveNoCreationTime(t *testing.T) {
+	registry := prometheus.NewPedanticRegistry()
+	var q typedqueue.Queue[int]
+	q.Add(1)
+	if err := queueprom.WatchStats(registry, "orders", &q); err != nil {
+		t.Fatal(err)
+	}
+
+	adds := gather(t, registry, "orders")["workqueue_adds_total"].GetCounter()
+	if got := adds.GetValue(); got != 1 {
+		t.Errorf("adds = %v, want 1", got)
+	}
+	if got := adds.GetCreatedTimestamp(); got != nil {
+		t.Errorf("created timestamp = %v, want none", got.AsTime())
+	}
+}
+
 func TestCountersAreMonotonicAndExactUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const items, scrapes = 2000, 20

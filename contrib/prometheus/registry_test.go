@@ -75,3 +75,17 @@ func TestNestedRegistryExportsQueues(t *testing.T) {
 		"workqueue_adds_total": 1,
 	})
 }
+
+func TestRemoveLeavesNoCollectorInUnusedRegistry(t *testing.T) {
+	registry := prometheus.NewPedanticRegistry()
+	queueprom.Remove(registry, "orders")
+
+	descs := make(chan *prometheus.Desc)
+	go func() {
+		registry.Describe(descs)
+		close(descs)
+	}()
+	for desc := range descs {
+		t.Errorf("registry describes %v, want no metrics", desc)
+	}
+}

@@ -61,7 +61,7 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if err := c.addLocked(name, resolve); err != nil {
+	if err := c.addLocked(name, watchedQueue{resolve: resolve, created: time.Now()}); err != nil {
 		return err
 	}
 	q.OnGet = withObserver(c.queueDuration.WithLabelValues(name), q.OnGet)
@@ -90,18 +90,21 @@ func WatchStats(
 		return err
 	}
 
+	// The queue may have been counting for a long time, so leave created unset.
+	w := watchedQueue{resolve: func() (statsSource, bool) { return q, true }}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.addLocked(name, func() (statsSource, bool) { return q, true })
+	return c.addLocked(name, w)
 }
 
 // Remove stops exporting the metrics of the named queue, if it is present. The
 // queue itself is not affected. The registry must be one that has been passed
 // to [Watch] or [WatchStats].
 func Remove(registry prometheus.Registerer, name string) {
-	c, err := collectorFor(registry)
-	if err != nil {
-		return // a registry that rejects the collector has no queues
+	c := lookupCollector(registry)
+	if c == nil {
+		return
 	}
 
 	c.mu.Lock()

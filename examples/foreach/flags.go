@@ -17,9 +17,12 @@ const usage = `usage: foreach [flags] DIR COMMAND [ARG...]
 
 Foreach runs COMMAND for each file under DIR, and again whenever a file changes.
 The file's path replaces each {} in an ARG, or else becomes the last argument.
-A script file receives it as "$1", but with sh -c it is "$0":
+A script file receives the path as "$1", and an sh -c script as "$0":
 
 	foreach . sh -c 'wc -l <"$0"'
+
+Never put {} inside an sh -c script. The shell would interpret the path as code,
+so a crafted file name could run any command. Use "$0" as shown above.
 
 `
 

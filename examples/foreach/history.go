@@ -9,11 +9,11 @@ import (
 
 // A run is one execution of the command on a file.
 type run struct {
-	file    file     // as it was before the command started
-	sum     checksum // of the content at that time
-	started time.Time
-	err     error
-	stale   bool // the command must run again, even if the content matches sum
+	file      file     // as it was before the command started
+	sum       checksum // of the content at that time
+	started   time.Time
+	err       error
+	mustRerun bool // the command must run again, even if the content matches sum
 }
 
 // newHistory returns a Store for the last run on each file. Reading a run and
@@ -38,7 +38,7 @@ func needsRerun(ctx context.Context, r, previous run) bool {
 
 	// Normally any write counts. Even if the user has undone an edit, the command
 	// may have read the edited content.
-	isRerun := previous.stale
+	isRerun := previous.mustRerun
 	if !isRerun && r.err == nil {
 		return true
 	}

@@ -51,6 +51,12 @@ func (j *job) watch(ctx context.Context) (remaining []string, err error) {
 }
 
 // A controller decides whether and when a queued file needs the command.
+//
+// Most programs can leave the timing to the queue's Debounce and MinInterval, but
+// they do not suffice here. Debounce knows only of the changes that the informer
+// has reported, and writing may resume while a file waits for a worker.
+// MinInterval counts every delivery, including attempts that skip the command,
+// whereas -every must count only the runs of the command.
 type controller struct {
 	job     *job
 	files   *typedqueue.Store[string, file] // the informer's latest list
@@ -86,7 +92,7 @@ func (c *controller) reconcile(ctx context.Context, path string) error {
 	// Skip content that the command has already seen, unless this is a retry.
 	last, _ := c.history.Get(path)
 	isRetry := c.job.queue.NumRequeues(path) > 0
-	if sum == last.sum && !last.stale && !isRetry {
+	if sum == last.sum && !last.mustRerun && !isRetry {
 		return nil
 	}
 
@@ -98,7 +104,7 @@ func (c *controller) reconcile(ctx context.Context, path string) error {
 
 	r := run{file: f, sum: sum, started: time.Now()}
 	r.err = c.job.runCommand(ctx, path)
-	r.stale = needsRerun(ctx, r, last)
+	r.mustRerun = needsRerun(ctx, r, last)
 	c.history.Add(r)
 	return r.err
 }
@@ -117,6 +123,9 @@ func (c *controller) timeUntilQuiet(f file) time.Duration {
 
 // trackSync returns a channel that receives true when informer has delivered
 // its initial list, or false if ctx is done first.
+//
+// The wait needs a goroutine because WaitSynced succeeds only while the informer
+// is running, and the caller spends all of that time blocked in Runner.Run.
 func trackSync(ctx context.Context, informer typedqueue.Runnable) <-chan bool {
 	synced := make(chan bool, 1)
 	go func() { synced <- informer.WaitSynced(ctx) == nil }()
