@@ -14,7 +14,7 @@ type queueAdapter interface {
 	Stats() typedqueue.Stats
 	ShuttingDown() bool
 
-	// snapshot copies the queue's contents, which locks it for O(n) time.
+	// snapshot copies the queue's contents, which locks the queue for O(n) time.
 	snapshot(stuckAfter time.Duration) snapshot
 }
 
@@ -141,7 +141,7 @@ func (q fifoAdapter) snapshot(time.Duration) snapshot {
 	}
 
 	// A delayed key that is not failing has been postponed. A failing key may
-	// be ready or processing rather than delayed, so subtracting all of them
+	// be ready or processing rather than delayed, so subtracting all failing keys
 	// gives a lower bound.
 	if stats.Delayed > 0 && stats.Postponed > 0 {
 		s.postponed = lazyItems{
@@ -184,7 +184,8 @@ func failingItems[T comparable](s typedqueue.Snapshot[T]) lazyItems {
 		return cmp.Compare(b.Failures, a.Failures)
 	})
 
-	// A failing item can be in any state; the other lists say which.
+	// A failing item can be in any state. To find the state, look for the item in
+	// the snapshot's other lists.
 	states := make(map[T]itemState, len(s.Failing))
 	for _, w := range s.Failing {
 		states[w.Item] = stateFailed

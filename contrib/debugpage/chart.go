@@ -29,8 +29,8 @@ func (s series) peak() float64 {
 	return peak
 }
 
-// column returns the column that s belongs to, and reports whether that is on
-// the chart. Columns start at fixed times, so a chart keeps its shape as it
+// column returns the column that s belongs to, and reports whether the column is
+// on the chart. Columns start at fixed times, so a chart keeps its shape as it
 // scrolls.
 func (o *observation) column(s sample) (int, bool) {
 	age := o.current.at.Truncate(columnPeriod).Sub(s.at.Truncate(columnPeriod))

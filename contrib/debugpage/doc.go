@@ -37,7 +37,7 @@
 //	stalledQueues       list of queues whose ready items no worker is taking
 //	stuckItems          list of stuck items, oldest first
 //	failingItems        list of failing items, most failures first
-//	postponedItems      list of the other items that RetryAfter has delayed
+//	postponedItems      list of items without failures that RetryAfter has delayed
 //	queues              list of queues, those with problems first
 //
 // A list has:
@@ -72,20 +72,21 @@
 // An item has:
 //
 //	queue               the name of its queue
-//	key, keyBytes       its text and, if that was truncated, its full length
+//	key, keyBytes       its text and, if truncated, the text's full length
 //	state               "ready", "processing", "waiting" (scheduled or delayed)
 //	                    or "failed" (it has failed, and no retry is pending)
 //	position            its position in the list of ready items, from 1
-//	ageSeconds, stuck   the age of its attempt, and whether that is too long
+//	ageSeconds, stuck   the age of its attempt, and whether the item is stuck
 //	dueInSeconds        the time until it becomes ready
 //	failures, error     its consecutive failures, and the first line of the
 //	                    latest error
 //
 // # Cost
 //
-// Each request calls Stats on every queue. To list a queue's items it also calls
-// Snapshot, which locks the queue for O(n) time. An open page refreshes about
-// once a second, so use refresh=off for queues with millions of items.
+// Each request calls Stats on every queue. To list a queue's items, the request
+// also calls Snapshot, which locks the queue for O(n) time. An open page
+// refreshes about once a second, so use refresh=off for queues with millions of
+// items.
 //
 // # Security
 //

@@ -15,8 +15,8 @@ import (
 // errors.
 const maxTextBytes = 256
 
-// formatValue is like fmt.Sprint, but does not dereference a pointer, whose
-// target a worker may be modifying.
+// formatValue is like fmt.Sprint, but does not dereference a pointer, because a
+// worker may be modifying the value that it points to.
 func formatValue(v any) (s string) {
 	// Package fmt recovers from a panicking String method, unless formatting
 	// the panic value panics too.

@@ -48,7 +48,7 @@ type history struct {
 	samples []sample // oldest first
 }
 
-// add records s, unless it follows the previous sample too closely, and returns
+// add records s, unless s follows the previous sample too closely, and returns
 // the samples that have not expired. Elements are never overwritten, so the
 // caller can read the result without a lock.
 func (h *history) add(s sample) []sample {

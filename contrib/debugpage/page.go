@@ -26,7 +26,7 @@ type Page struct {
 
 	// Hosts lists the names and IP addresses, without ports, that are accepted
 	// in a request's Host header. "localhost" and loopback addresses are always
-	// accepted. Rejecting all others prevents DNS rebinding, by which any web
+	// accepted. Rejecting all other hosts prevents DNS rebinding, by which any web
 	// site could read the page through a visitor's browser.
 	Hosts []string
 
@@ -44,10 +44,11 @@ type watchedQueue struct {
 // Watch adds q to p under the given name. For a DelayingQueue or a
 // RateLimitingQueue, pass the address of its embedded Queue.
 //
-// Unless q already tracks time, through TrackTime, OnGet or OnDone, Watch sets
-// q.TrackTime and must be called before q is first used.
+// The page needs q to time its attempts. If q already has TrackTime, OnGet or
+// OnDone set, Watch may be called at any time. Otherwise Watch sets q.TrackTime,
+// and so must be called before q is first used.
 //
-// Watch does not keep q alive: once it is garbage collected, it disappears from
+// Watch does not keep q alive. Once q is garbage collected, it disappears from
 // the page.
 //
 // Watch returns an error if name is empty, is longer than 256 bytes, or is in
@@ -58,8 +59,9 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 		panic("typedqueue: nil queue")
 	}
 
-	// A queue that already tracks time may be in use, so avoid a racy write.
-	// For the same reason, write before the page can read the queue.
+	// A queue that already tracks time may be in use, and setting its TrackTime
+	// would be a data race. For any other queue, set the field before registering
+	// the queue, because a request may then read it at any time.
 	if !q.TrackTime && q.OnGet == nil && q.OnDone == nil {
 		q.TrackTime = true
 	}
@@ -75,8 +77,8 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 
 // WatchStats is like [Watch] for anything that reports Stats, such as a FIFO, a
 // DeltaFIFO or an adapter for another library's queue. It may be called while q
-// is in use. Unlike Watch, it keeps q alive until [Page.Remove] is called or
-// another queue takes the name.
+// is in use. Unlike Watch, WatchStats keeps q alive until [Page.Remove] is
+// called or another queue takes the name.
 //
 // The page also uses these methods of [typedqueue.FIFO], if q has them:
 //
@@ -84,9 +86,10 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 //	ShuttingDown() bool
 //
 // A queue with Keys is treated as a FIFO. The page lists its pending keys, and
-// counts those that are processing, failing or postponed. Any other queue may
-// leave the Stats that it cannot measure at zero, so the page shows a zero
-// Scheduled, Delayed or Failing as unknown and does not rule out failing items.
+// counts the keys that are processing, failing or postponed. A queue without
+// Keys may report zero for the Stats that it cannot measure. For such a queue,
+// the page shows a zero Scheduled, Delayed or Failing as unknown and does not
+// rule out failing items.
 //
 // The methods of q must be safe for concurrent use.
 func WatchStats(p *Page, name string, q interface{ Stats() typedqueue.Stats }) error {

@@ -101,7 +101,8 @@ func (p requestParams) JSONURL() string {
 	return p.url()
 }
 
-// MoreURL returns the URL with the highest limit, or "" if p already has it.
+// MoreURL returns the URL with the highest limit, or "" if p already has the
+// highest limit.
 func (p requestParams) MoreURL() string {
 	if p.Limit == maxLimit {
 		return ""

@@ -7,7 +7,7 @@ import (
 )
 
 // A report is the data behind a response, in either HTML or JSON. The package
-// documentation describes its fields and those of the types it contains.
+// documentation describes the fields of a report and of the types nested in it.
 type report struct {
 	Title          string             `json:"title"`
 	At             time.Time          `json:"at"`

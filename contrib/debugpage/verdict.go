@@ -10,7 +10,7 @@ import (
 type verdict int
 
 const (
-	verdictUnknown verdict = iota // the samples neither show it nor rule it out
+	verdictUnknown verdict = iota // the samples neither show the problem nor rule it out
 	verdictNo
 	verdictYes
 )
@@ -77,7 +77,8 @@ func (o *observation) stalled() verdict {
 }
 
 // postponing determines whether the queue has recently postponed an item, or
-// RetryAfter is still delaying one that has no failures. It may take a snapshot.
+// RetryAfter is still delaying an item that has no failures. To find out,
+// postponing may take a snapshot of the queue.
 func (o *observation) postponing() verdict {
 	recently := o.recentlyPostponed()
 	if recently == verdictYes || !o.mayHavePostponedItems() {
@@ -103,7 +104,8 @@ func (o *observation) mayHavePostponedItems() bool {
 }
 
 // recentlyPostponed determines whether an attempt has returned RetryAfter since
-// the baseline, and work remains. That work need not be the postponed item.
+// the baseline, and work remains. The remaining work need not be the postponed
+// item.
 func (o *observation) recentlyPostponed() verdict {
 	now := o.current
 	before, period := o.baseline()

@@ -4,10 +4,10 @@ import "slices"
 
 // This file holds the types and methods that only the HTML template uses.
 
-// These are displayed in place of a value.
+// These placeholders are displayed in place of a value.
 const (
-	noValue      = "–"       // it does not apply
-	unknownValue = "unknown" // the queue does not report it
+	noValue      = "–"       // the value does not apply
+	unknownValue = "unknown" // the queue does not report the value
 )
 
 // HasProblems reports whether any selected queue is known to have a problem.
@@ -58,8 +58,8 @@ func (c *contentsReport) HasMatches() bool {
 	return c.Processing.Matching+c.Ready.Matching+c.Waiting.Matching > 0
 }
 
-// NextAttempt formats the time until the item becomes ready, if that is known,
-// and otherwise its state.
+// NextAttempt formats the time until the item becomes ready. If the time is not
+// known, NextAttempt formats the item's state instead.
 func (it item) NextAttempt() string {
 	switch {
 	case it.State == stateWaiting && it.DueIn > 0:

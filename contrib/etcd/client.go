@@ -23,8 +23,8 @@ const (
 
 // ClientConfig returns a configuration for [clientv3.New] under which the
 // client detects a dead connection, and reconnects after an outage, within
-// seconds. With clientv3's defaults both can take minutes. The client's own
-// logging is turned off.
+// seconds. With clientv3's defaults, detecting the failure and reconnecting can
+// each take minutes. The client's own logging is turned off.
 //
 // The caller may modify the result, for example to set up TLS.
 func ClientConfig(endpoints ...string) clientv3.Config {

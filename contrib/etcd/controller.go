@@ -22,7 +22,7 @@ const (
 	minTTL     = 2 * time.Second
 
 	// postponeDelay is how long a key waits after a fenced or stale task, which
-	// gives the watches time to deliver the change that caused it.
+	// gives the watches time to deliver the change that invalidated the task.
 	postponeDelay = 100 * time.Millisecond
 
 	// backgroundPriority is for keys that probably need no work.
@@ -62,19 +62,20 @@ func (p Prefixes) check() {
 // with [ErrFenced] as its cause, and the key's next owner may start before the
 // function has returned.
 //
-// Its result is interpreted like that of [typedqueue.Runner.Process], with one
-// exception. If it wraps ErrFenced or [ErrStale], or membership was lost during
-// the call, the key is postponed as if by [typedqueue.RetryAfter], and the
-// attempt counts as neither a success nor a failure.
+// The function's result is interpreted like the result of
+// [typedqueue.Runner.Process], with one exception. If the result wraps ErrFenced
+// or [ErrStale], or membership was lost during the call, the key is postponed as
+// if by [typedqueue.RetryAfter], and the attempt counts as neither a success nor
+// a failure.
 type ReconcileFunc[V any] func(ctx context.Context, task *Task[V]) error
 
 // A Controller is one replica of a sharded controller. It watches all objects
-// and reconciles those that it owns. Create one with [NewController], and set
-// its fields before calling Run.
+// and reconciles the objects that it owns. Create one with [NewController], and
+// set its fields before calling Run.
 type Controller[V any] struct {
 	// Name identifies the replica. A replica that rejoins under the same name
-	// gets the same keys back. If the name is in use, Run waits for that member
-	// to leave. If empty, a new name is generated on every join.
+	// gets the same keys back. If the name is in use, Run waits for the member with
+	// that name to leave. If Name is empty, a new name is generated on every join.
 	Name string
 
 	// TTL is the lifetime of the replica's lease: about how long its keys go
@@ -95,14 +96,14 @@ type Controller[V any] struct {
 
 	// GracePeriod is how long tasks may continue after Run's context is
 	// canceled, before their own contexts are canceled too. Zero or less means
-	// that they are canceled immediately.
+	// that the tasks are canceled immediately.
 	GracePeriod time.Duration
 
 	// RateLimit, if non-nil, limits the rate at which this replica starts tasks.
 	RateLimit *rate.Limiter
 
-	// Informers run alongside the Controller's own. The replica joins the group
-	// only after all of them have synced.
+	// Informers run alongside the Controller's own informers. The replica joins the
+	// group only after all of them have synced.
 	Informers []typedqueue.Runnable
 
 	// OnFailure, if non-nil, is called after each failed task, as described for
@@ -114,7 +115,7 @@ type Controller[V any] struct {
 	Logger *slog.Logger
 
 	// Queue holds the keys that await reconciliation. It is paused whenever the
-	// replica is not a member. Callers may add keys; those that another replica
+	// replica is not a member. Callers may add keys, but keys that another replica
 	// owns are dropped. NewController sets RetryOnAdd, so that a change to a
 	// failing object ends its backoff.
 	//
@@ -122,9 +123,9 @@ type Controller[V any] struct {
 	Queue typedqueue.RateLimitingQueue[string]
 
 	// Objects caches all objects, including those of other replicas. Run starts
-	// it and, if its Logger is nil, sets that to the Controller's. An object that
-	// cannot be decoded is reported as a terminal failure instead of being
-	// reconciled.
+	// this informer. If Objects.Logger is nil, Run sets it to the Controller's
+	// logger. An object that cannot be decoded is reported as a terminal failure
+	// instead of being reconciled.
 	Objects *typedqueue.Informer[string, Object[V]]
 
 	client   *clientv3.Client
@@ -169,10 +170,11 @@ var errAlreadyRunning = errors.New("etcd: controller is already running")
 // the replica loses its membership, Run keeps trying to rejoin.
 //
 // Run stops and returns as [typedqueue.Runner.Run] does, and leaves the group
-// after the last task has ended. It may then be called again.
+// after the last task has ended. Run may then be called again.
 //
 // Queue.ShutDown alone may not stop Run during an outage: if any keys are ready,
-// Run blocks until etcd is back and they have been processed. Cancel ctx instead.
+// Run blocks until etcd is back and those keys have been processed. Cancel ctx
+// instead.
 //
 // Run returns an error if the Controller is already running. It panics if
 // reconcile is nil, if TTL, Workers or MaxAttempts is negative, or if RateLimit

@@ -230,7 +230,7 @@ func (c *coordinator) maintain(m *membership) {
 
 // watchMembers keeps m's view up to date. If the watch cannot be resumed, m
 // must end: the protocol needs every join and leave, and a new list would skip
-// those that happened in between.
+// the joins and leaves that happened in between.
 func (c *coordinator) watchMembers(m *membership) {
 	w := watcher{client: c.client, prefix: c.prefix, revision: m.joinRev}
 	err := w.run(m.ctx, func(events []*clientv3.Event) {
@@ -248,8 +248,9 @@ func (c *coordinator) watchMembers(m *membership) {
 
 // monitorLease ends m when its session ends or its deadline passes.
 //
-// The session alone is not enough. A disconnected client ends it only some time
-// after the lease has expired, when another replica may already be at work.
+// The session alone is not enough. A disconnected client ends the session only
+// some time after the lease has expired, when another replica may already be at
+// work.
 func (c *coordinator) monitorLease(m *membership, session *concurrency.Session) {
 	expiry := time.AfterFunc(c.shard.timeToLive(m), func() { c.shard.end(m, errLeaseExpired) })
 	defer expiry.Stop()
@@ -306,7 +307,8 @@ func (c *coordinator) publishReports(m *membership) {
 
 		// After a failed write, the record may hold a newer report than confirmed.
 		// The comparison is still safe, because a report never changes back to an
-		// earlier one. Either its epoch advances, or it lists fewer keys.
+		// earlier report. Each new report either has a later epoch or lists fewer
+		// keys.
 		next, changed := c.shard.nextReport(m, confirmed)
 		if !changed {
 			continue
@@ -325,9 +327,9 @@ func (c *coordinator) publishReports(m *membership) {
 	}
 }
 
-// writeReport writes next to m's record, and reports whether it did. If the record
-// is not at the expected revision, writeReport requests another attempt. If the
-// record is gone, it ends m.
+// writeReport writes next to m's record, and reports whether the write
+// succeeded. If the record is not at the expected revision, writeReport requests
+// another attempt. If the record is gone, writeReport ends m.
 func (c *coordinator) writeReport(m *membership, next report) (written bool, err error) {
 	// The condition keeps a delayed request from overwriting a newer report.
 	recordKey := c.prefix + m.name
@@ -350,8 +352,8 @@ func (c *coordinator) writeReport(m *membership, next report) (written bool, err
 		return false, nil
 	}
 
-	// An earlier write took effect although it returned an error. Try again at
-	// its revision.
+	// An earlier write took effect although it returned an error. Try again at the
+	// revision that the earlier write produced.
 	m.reportRev.Store(kvs[0].ModRevision)
 	m.requestReport()
 	return false, nil

@@ -3,12 +3,14 @@
 // joins, leaves or crashes, only the keys that it gains or loses change owner.
 //
 // A [Controller] watches objects under one prefix and calls a reconcile
-// function for those that its replica owns. The function receives a [Task], and
-// uses [Task.Commit] to record its result, called the object's effect, under a
-// second prefix.
+// function for the objects that its replica owns. The function receives a
+// [Task], and uses [Task.Commit] to record its result, called the object's
+// effect, under a second prefix.
 //
 // A replica is a member of the group for as long as it holds an etcd lease.
-// Without membership its queue is paused and etcd rejects its commits.
+// When a replica loses its membership, its queue is paused and new calls to
+// Commit fail with [ErrFenced]. A commit that was already sent may still take
+// effect, but never after another replica has taken over the key.
 //
 // To watch a prefix without sharding, pass a [Source] to
 // [typedqueue.NewInformer].

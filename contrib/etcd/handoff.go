@@ -23,9 +23,9 @@ import (
 // at the same time. An epoch is a period in which no member joins or leaves.
 // Within an epoch, every key has exactly one owner.
 //
-// A member holds a key while it runs a task for it. Its record contains a
-// report: the revision that the member has seen, and the keys that it still
-// holds although it no longer owns them.
+// A member holds a key while it runs a task for the key. The member's record
+// contains a report: the revision that the member has seen, and the keys that it
+// still holds although it no longer owns them.
 //
 // A member may acquire a key if it owns the key in the latest epoch it knows,
 // and every other member meets two conditions:
@@ -33,11 +33,13 @@ import (
 //  1. Its latest report does not list the key.
 //  2. It has not owned the key in the epoch of that report or any later one.
 //
-// Therefore two members never hold the same key. Suppose that A and B did. They
-// acquired it in different epochs; say that B's was the later. Consider the
-// latest report of A that B knew. If A acquired the key before that report,
-// then either the report lists the key, contrary to 1, or A still owned it,
-// contrary to 2. If A acquired it afterward, that too contradicts 2.
+// Therefore two members never hold the same key. Suppose that members A and B
+// both held a key. They must have acquired the key in different epochs; say that
+// B's epoch was the later. Consider the latest report of A that B knew. If A
+// acquired the key before that report, then either the report lists the key,
+// contrary to condition 1, or A still owned the key, contrary to condition 2. If
+// A acquired the key after the report, then A owned the key in the report's
+// epoch or a later epoch, again contrary to condition 2.
 
 // OwnerOf returns the member that owns key, or "" if members is empty. It uses
 // rendezvous hashing, so adding or removing a member moves only the keys that
@@ -62,7 +64,8 @@ type report struct {
 	// stands for the revision at which it joined.
 	Seen int64 `json:"seen,omitempty"`
 
-	// Holds is sorted. It contains bytes because keys need not be valid UTF-8.
+	// Holds lists, in sorted order, the keys that the member holds but does not
+	// own. The keys are stored as bytes because they need not be valid UTF-8.
 	Holds [][]byte `json:"holds,omitempty"`
 }
 
@@ -189,8 +192,8 @@ func (v *view) blocked(key string) bool {
 }
 
 // mayHold reports whether the named member may hold key: either its latest
-// report lists the key, or it has owned the key in the epoch of that report or
-// a later one.
+// report lists the key, or the member has owned the key in the epoch of that
+// report or a later one.
 func (v *view) mayHold(name string, record memberRecord, key string) bool {
 	if record.holds.Contains(key) {
 		return true
@@ -208,8 +211,9 @@ func (v *view) mayHold(name string, record memberRecord, key string) bool {
 	return true
 }
 
-// nextReport returns the report for self while it holds the keys in held. It
-// reports whether that differs from last in a way that other members care about.
+// nextReport returns the report for self while it holds the keys in held. The
+// changed result says whether the new report differs from last in a way that
+// other members care about.
 func (v *view) nextReport(last report, held typedqueue.Set[string]) (next report, changed bool) {
 	notOwned := typedqueue.SetOf[string]()
 	for key := range held {

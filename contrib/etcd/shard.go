@@ -31,7 +31,7 @@ type membership struct {
 	name       string
 	lease      clientv3.LeaseID
 	joinRev    int64  // the revision at which the member record was created
-	joinReport report // the report that it was created with
+	joinReport report // the report that the record was created with
 
 	// ctx is done when the membership has ended; see shard.end.
 	ctx    context.Context
@@ -41,7 +41,7 @@ type membership struct {
 	reportDue chan struct{}
 
 	// reportRev is the latest known revision of the member record. Reports and
-	// commits are conditional on it.
+	// commits are conditional on this revision.
 	reportRev atomic.Int64
 
 	// These are guarded by shard.mu.
@@ -96,7 +96,7 @@ func newShard(
 //
 // If key is blocked or not owned, acquire cancels it in the queue, so that the
 // attempt counts as neither a success nor a failure. Doing so under s.mu ensures
-// that it cannot cancel the Add that follows a later change to the view.
+// that acquire cannot cancel the Add that follows a later change to the view.
 func (s *shard) acquire(key string) (m *membership, epochStart int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,7 +122,7 @@ func (s *shard) acquire(key string) (m *membership, epochStart int64, err error)
 }
 
 // hasPassed reports whether deadline has passed by either the monotonic or the
-// wall clock. The former may stop while the machine is asleep.
+// wall clock. The monotonic clock may stop while the machine is asleep.
 func hasPassed(deadline time.Time) bool {
 	return time.Until(deadline) <= 0 || time.Until(deadline.Round(0)) <= 0
 }

@@ -22,10 +22,11 @@ const (
 
 	// outagePingTimeout limits the log to about one line per minute during an
 	// outage. An Informer logs every failure of its Source, so after the first
-	// one the Source waits this long for etcd before it fails again. Unlike a
+	// failure the Source waits this long for etcd before it fails again. Unlike a
 	// backoff, the wait ends as soon as etcd is back.
 	//
-	// It is less than a minute, after which an Informer warns of a slow list.
+	// The timeout is less than a minute because an Informer logs a warning when a
+	// list takes a minute.
 	outagePingTimeout = 55 * time.Second
 )
 
@@ -37,9 +38,9 @@ type Object[V any] struct {
 	// Value is the decoded value. It is meaningful only if Err is nil.
 	Value V
 
-	// Revision is the etcd revision at which the key was last modified or, if
-	// a Source is reporting a deletion, deleted. In a [Task], it is zero if the
-	// key does not exist.
+	// Revision is the etcd revision at which the key was last modified. When a
+	// Source reports a deletion, Revision is the revision of the deletion. In a
+	// [Task], Revision is zero if the key does not exist.
 	Revision int64
 
 	// Err is the error from decoding the value, if any.
@@ -181,8 +182,8 @@ type watcher struct {
 }
 
 // run passes changes to handle until ctx is done or the watch cannot be
-// resumed. The changes of one transaction arrive in one call. It always returns
-// a non-nil error.
+// resumed. The changes of one transaction arrive in one call to handle. The
+// error that run returns is never nil.
 func (w *watcher) run(ctx context.Context, handle func([]*clientv3.Event)) error {
 	for {
 		if err := w.watch(ctx, handle); !errors.Is(err, rpctypes.ErrNoLeader) {

@@ -10,12 +10,12 @@ import (
 )
 
 var (
-	// ErrFenced reports that another replica may own the key, because this one
+	// ErrFenced reports that another replica may own the key, because this replica
 	// has lost its membership or the task has ended.
 	ErrFenced = errors.New("etcd: task is fenced")
 
 	// ErrStale reports that Task.Object is not the current version of the
-	// object. It may have been out of date already when the task began.
+	// object. Task.Object may have been out of date already when the task began.
 	ErrStale = errors.New("etcd: object has changed")
 )
 
@@ -64,13 +64,15 @@ func (t *Task[V]) objectKey() string { return t.prefixes.Objects + t.Key }
 func (t *Task[V]) recordKey() string { return t.prefixes.Members + t.Member }
 
 // Commit executes ops in one transaction, provided that the replica is still a
-// member, the key has not been handed off and t.Object is current. Otherwise it
-// writes nothing and returns an error that wraps [ErrFenced] or [ErrStale]. A
-// call after the task has ended also fails with ErrFenced.
+// member, the key has not been handed off and t.Object is current. Otherwise
+// Commit writes nothing and returns an error that wraps [ErrFenced] or
+// [ErrStale]. If the task or the membership has already ended when Commit is
+// called, the error wraps ErrFenced even if ctx is canceled.
 //
-// After any other error, such as a timeout, the transaction may have been
-// executed or may still be on its way to etcd. It can then take effect after a
-// later task of this replica, but never once another replica has taken over.
+// After any other error, such as a timeout or a cancellation during the request,
+// the transaction may have been executed or may still be on its way to etcd. The
+// transaction can then take effect after a later task of this replica, but never
+// once another replica has taken over.
 func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
 	// A handoff rewrites the member record, and happens only after the task has
 	// ended. Requiring a revision of the record that was read while the task was
@@ -117,9 +119,9 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 // Guards returns the conditions that the replica is still a member and that
 // t.Object is current, for use in transactions that Commit cannot express.
 //
-// Unlike Commit, they do not detect a handoff. A transaction that reaches etcd
-// after the task has ended, for example because it timed out, can overwrite the
-// effect of the key's next owner.
+// Unlike Commit, these conditions do not detect a handoff. A transaction that
+// reaches etcd after the task has ended, for example because it timed out, can
+// overwrite the effect of the key's next owner.
 func (t *Task[V]) Guards() []clientv3.Cmp {
 	return []clientv3.Cmp{
 		clientv3.Compare(clientv3.CreateRevision(t.recordKey()), "=", t.membership.joinRev),

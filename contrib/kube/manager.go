@@ -37,8 +37,9 @@ func (m queueReplacingManager) Add(r manager.Runnable) error {
 	return m.Manager.Add(r)
 }
 
-// replaceQueue sets c's NewQueue field and reports whether it could. The field
-// is exported but belongs to an internal type, so only reflection can reach it.
+// replaceQueue sets c's NewQueue field and reports whether it succeeded. The
+// field is exported but belongs to an internal type, so only reflection can
+// reach it.
 func replaceQueue(c controller.Controller) bool {
 	v := reflect.Indirect(reflect.ValueOf(c))
 	if v.Kind() != reflect.Struct {

@@ -12,16 +12,17 @@ import (
 )
 
 // ReportMetrics makes q report client-go's workqueue metrics to provider under
-// the given name. For a RateLimitingQueue r, pass &r.Queue. It wraps q.OnGet and
-// q.OnDone, so call it after setting those fields and before using q.
+// the given name. For a RateLimitingQueue r, pass &r.Queue. ReportMetrics wraps
+// q.OnGet and q.OnDone, so it must be called after setting those fields and
+// before using q.
 //
 // The metrics are refreshed by every Get and Done, and by the returned update
 // function. Call update before each scrape or every few seconds, or the metrics
 // will freeze when all workers hang.
 //
-// A refresh holds a lock while it calls the provider's metrics. Their methods
-// must therefore not call update, or dequeue or complete an item of q, which
-// would start another refresh and deadlock.
+// A refresh holds a lock while it calls the provider's metrics. The methods of
+// those metrics must therefore not call update, and must not dequeue or complete
+// an item of q. Doing so would start another refresh and deadlock.
 //
 // ReportMetrics panics if provider or q is nil.
 func ReportMetrics[T comparable](
@@ -83,7 +84,9 @@ func (r *statsReporter) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// The depth and the counters move in steps of one. A negative range is empty.
+	// client-go's depth and counters can only change by one at a time, so each
+	// difference is applied in a loop. If a difference is negative, its loop does
+	// not run.
 	current := r.stats()
 	for range current.Ready - r.reported.Ready {
 		r.depth.Inc()
@@ -105,7 +108,8 @@ func (r *statsReporter) update() {
 
 // controllerRuntimeProvider returns the provider behind controller-runtime's
 // workqueue metrics, or nil if it cannot be found. The provider is internal, but
-// priorityqueue.New stores it in the options as their default.
+// priorityqueue.New stores the provider in its options when the caller has not
+// chosen another.
 var controllerRuntimeProvider = sync.OnceValue(func() workqueue.MetricsProvider {
 	var opts *priorityqueue.Opts[int]
 	q := priorityqueue.New("", func(o *priorityqueue.Opts[int]) { opts = o })
@@ -121,8 +125,8 @@ type priorityGauge interface {
 }
 
 // newPriorityGauge returns provider's priorityGauge for the named queue, and
-// reports whether it offers one. It needs reflection because the method's
-// signature mentions an internal type.
+// reports whether provider supports such a gauge. Reflection is needed because
+// the signature of the provider's method mentions an internal type.
 func newPriorityGauge(provider workqueue.MetricsProvider, name string) (priorityGauge, bool) {
 	method := reflect.ValueOf(provider).MethodByName("NewDepthMetricWithPriority")
 	if !method.IsValid() {
@@ -159,8 +163,9 @@ func (r *depthReporter) update() {
 	r.reported = current
 }
 
-// A providerWithoutDepth discards the plain depth metric, which would count the
-// items of a depthReporter a second time.
+// A providerWithoutDepth discards the plain depth metric. When a depthReporter
+// already reports the depth by priority, the plain metric would count every item
+// a second time.
 type providerWithoutDepth struct {
 	workqueue.MetricsProvider
 }

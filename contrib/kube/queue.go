@@ -24,7 +24,7 @@ var (
 	_ typedqueue.RateLimiter[int]     = workqueue.TypedRateLimiter[int](nil)
 )
 
-// These match controller-runtime's own priority queue.
+// These settings match controller-runtime's own priority queue.
 const (
 	metricsInterval = 500 * time.Millisecond
 	logInterval     = 10 * time.Second
@@ -52,20 +52,24 @@ func NewQueue[T comparable](
 	return NewPriorityQueue(name, limiter, nil)
 }
 
-// NewPriorityQueue returns an empty priority queue, with which a controller
-// reconciles real changes ahead of the initial list and resyncs. It is backed by
-// a [typedqueue.RateLimitingQueue] that uses limiter and has RetryOnAdd set.
+// NewPriorityQueue returns an empty priority queue. Priorities let a controller
+// reconcile real changes ahead of the initial list and resyncs. The queue is
+// backed by a [typedqueue.RateLimitingQueue] that uses limiter and has
+// RetryOnAdd set.
 //
-// If configure is non-nil, it is called with that queue to set its fields, such
-// as MinInterval, GroupBy or OnDone. It may keep the queue, for example to read
-// its Stats, but the fields must not change after it returns.
+// If configure is non-nil, it is called with the RateLimitingQueue and may set
+// fields such as MinInterval, GroupBy or OnDone. The caller may retain the
+// RateLimitingQueue, for example to read its Stats, but must not change the
+// fields after configure returns.
 //
-// The result's ShutDown method also stops the delivery of ready items.
+// Unlike [typedqueue.Queue.ShutDown], the returned queue's ShutDown method also
+// stops the delivery of ready items.
 //
-// Like controller-runtime's own queue, the result reports the workqueue metrics
-// unless name is empty, and logs its contents every ten seconds at verbosity 5.
-// The timers for both keep it from being garbage collected until it is shut
-// down, which a controller does when it stops.
+// Like controller-runtime's own queue, the returned queue reports the workqueue
+// metrics unless name is empty, and logs its contents every ten seconds at
+// verbosity 5. The metrics and the logging run on timers, so the queue cannot be
+// garbage collected until it has been shut down. A controller shuts its queue
+// down when the controller stops.
 func NewPriorityQueue[T comparable](
 	name string, limiter workqueue.TypedRateLimiter[T], configure func(*typedqueue.RateLimitingQueue[T]),
 ) priorityqueue.PriorityQueue[T] {
@@ -83,8 +87,8 @@ func NewPriorityQueue[T comparable](
 }
 
 // AddWithOpts adds items with the priority and delay given by opts. If opts has
-// both After and RateLimited, each item is added twice: after that delay and
-// after its backoff.
+// both After and RateLimited, each item is added twice: once after opts.After,
+// and once after the item's backoff.
 func (q *priorityQueue[T]) AddWithOpts(opts priorityqueue.AddOpts, items ...T) {
 	priority := ptr.Deref(opts.Priority, 0)
 	for _, item := range items {
@@ -151,8 +155,8 @@ func (q *priorityQueue[T]) startMetrics(name string) {
 }
 
 // updateDepthIfShutDown is a hook that keeps the depth current while workers
-// drain the queue. Before the shutdown a timer does so, since LenByPriority visits
-// every group and is too slow to call on every attempt.
+// drain the queue. Before the shutdown a timer updates the depth instead, since
+// LenByPriority visits every group and is too slow to call on every attempt.
 func (q *priorityQueue[T]) updateDepthIfShutDown(T, time.Duration) {
 	if q.ShuttingDown() {
 		q.depth.update()

@@ -24,10 +24,11 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 //
 //	pods := typedqueue.NewInformer(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 //
-// The source runs a [cache.Reflector], which resumes interrupted watches. When
-// it cannot, for example because the resource version has expired, the source
-// fails and the Informer relists after a backoff. An object that is not a T
-// fails a list, and is ignored in a watch.
+// The source runs a [cache.Reflector], which resumes interrupted watches. If a
+// watch cannot be resumed, for example because the resource version has expired,
+// the source fails and the Informer relists after a backoff. If a list contains
+// an object that is not a T, the source also fails. If a watch delivers such an
+// object, the object is ignored.
 //
 // Source panics if lw is nil.
 func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
@@ -35,8 +36,9 @@ func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 		panic("typedqueue: nil ListerWatcher")
 	}
 
-	// All calls share one Reflector, which remembers the latest resource
-	// version. Otherwise a relist from a lagging server could go back in time.
+	// All calls to the source share one Reflector, which remembers the latest
+	// resource version. Otherwise a relist from a lagging server could go back in
+	// time.
 	typeName := reflect.TypeFor[T]().String()
 	store := new(reflectorStore[T])
 	reflector := cache.NewReflectorWithOptions(lw, nil, store, cache.ReflectorOptions{

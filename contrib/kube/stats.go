@@ -12,9 +12,9 @@ import (
 )
 
 // A StatsProvider collects the metrics of client-go and controller-runtime
-// queues as [typedqueue.Stats], so that they can be monitored alongside
-// typedqueue's. Set it as the metrics provider in a queue's configuration, and
-// give the queue a name; unnamed queues report nothing.
+// queues as [typedqueue.Stats], so that those queues can be monitored alongside
+// typedqueue's. Set the StatsProvider as the metrics provider in a queue's
+// configuration, and give the queue a name; unnamed queues report nothing.
 //
 // The zero value is ready to use. It is safe for concurrent use.
 type StatsProvider struct {
@@ -71,7 +71,7 @@ func (p *StatsProvider) NewLongestRunningProcessorSecondsMetric(name string) wor
 //
 // client-go has no metrics for items in backoff, so Stats.Failing and
 // Stats.Delayed are zero even if every item is failing. The debug page therefore
-// cannot show such items as stuck, and the WorkQueueItemsFailing alert never
+// cannot show such items as failing, and the WorkQueueItemsFailing alert never
 // fires. Monitor the rate of Stats.Retries instead.
 type QueueMetrics struct {
 	ready      countMetric
@@ -98,8 +98,8 @@ func (m *QueueMetrics) Stats() typedqueue.Stats {
 		Retries:    uint64(m.retries.Load()),
 	}
 
-	// A queue that is shut down stops updating the durations, so they would
-	// otherwise outlast the final attempt.
+	// A queue that is shut down stops updating the durations, which then keep their
+	// last values. Report the durations only while an attempt is in flight.
 	if s.Processing > 0 {
 		s.UnfinishedWork = m.unfinished.get()
 		s.LongestProcessing = m.longest.get()

@@ -29,12 +29,14 @@ const recheckInterval = 10 * time.Second
 //	}
 //	return kube.WaitForWrite(ctx, pods.Store(), pod, client.Get)
 //
-// An object that is deleted right away may never reach the store. So every ten
-// seconds WaitForWrite calls get, and returns its error if that is NotFound.
-// Otherwise it logs a warning and keeps waiting.
+// An object that is deleted right away may never reach the store. To detect this
+// case, WaitForWrite calls get every ten seconds. If get returns a NotFound
+// error, WaitForWrite returns that error. Otherwise WaitForWrite logs a warning
+// and keeps waiting.
 //
-// WaitForWrite returns ctx.Err() if ctx is done first. Avoid deadlines, including
-// [typedqueue.Runner.Timeout], since the retry would see the stale cache.
+// WaitForWrite returns ctx.Err() if ctx is done first. Avoid giving ctx a
+// deadline, for example with [typedqueue.Runner.Timeout]. If the deadline ends
+// the wait, the reconciliation is retried and may still see the stale cache.
 //
 // An Informer's handlers must not call WaitForWrite, because the store does not
 // change while they run. WaitForWrite panics if store or get is nil.
@@ -91,7 +93,7 @@ func WaitForWrite[T metav1.Object](
 		}
 
 		// Opaque versions must match exactly, and the store may already have moved
-		// past the written one.
+		// past the written version. Accept the server's latest version too.
 		targets = append(targets, latest.GetResourceVersion())
 		slog.WarnContext(ctx,
 			"kube: informer has not observed a write; check that it is running and selects the object",
@@ -100,7 +102,8 @@ func WaitForWrite[T metav1.Object](
 }
 
 // versionAtLeast reports whether resource version v is equal to or newer than
-// want. Extension API servers may use opaque versions, which can only be equal.
+// want. Extension API servers may use opaque versions, which can only be
+// compared for equality.
 func versionAtLeast(v, want string) bool {
 	order, err := resourceversion.CompareResourceVersion(v, want)
 	if err != nil {

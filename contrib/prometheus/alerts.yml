@@ -36,8 +36,8 @@ groups:
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueworkerstuck
 
   # A FIFO or DeltaFIFO reports the age of its attempts as zero, so the previous
-  # rule cannot see a hung consumer. This one does, unless other consumers keep
-  # completing attempts.
+  # rule cannot see a hung consumer. This rule detects the hang, unless other
+  # consumers keep completing attempts.
   - alert: WorkQueueNoProgress
     expr: |
       workqueue_processing > 0
@@ -50,8 +50,8 @@ groups:
       summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} has attempts in flight but completes none.'
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuenoprogress
 
-  # The queue has not been empty for 15 minutes and is longer than it was then.
-  # Working through a burst does not count as growth.
+  # The queue has not been empty for 15 minutes and is longer than it was 15
+  # minutes ago. Working through a burst does not count as growth.
   - alert: WorkQueueBacklogGrowing
     expr: min_over_time(workqueue_depth[15m]) > 0 and delta(workqueue_depth[15m]) > 0
     for: 15m
@@ -65,8 +65,8 @@ groups:
   # time, so the number of failing items says little. Their backoff says more:
   # by default it is under a second at first and about 45 seconds for an item
   # that keeps failing. By Little's law, the mean backoff is the number of items
-  # in backoff divided by the retry rate. No metric has that number, but failing
-  # and delayed are both upper bounds for it.
+  # in backoff divided by the retry rate. No metric counts the items in backoff,
+  # but workqueue_failing and workqueue_delayed are both upper bounds.
   #
   # The alert fires if the mean backoff exceeds 5 seconds or if most attempts
   # fail. Raise the 5 if your Limiter's first delay is longer than the default.
@@ -93,10 +93,10 @@ groups:
       summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} has items that keep failing ({{ $value }}).'
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsfailing
 
-  # RetryAfter is not a failure, so no other alert sees it. This one fires if
-  # some item is delayed most of the time and either postponements keep coming
-  # or the queue is doing nothing but wait for a long one to end. It also fires
-  # if most attempts are postponed, however short the delay.
+  # RetryAfter is not a failure, so no other alert detects postponed items. This
+  # alert fires if some item is delayed most of the time and either postponements
+  # keep coming or the queue is doing nothing but wait for a long postponement to
+  # end. It also fires if most attempts are postponed, however short the delay.
   - alert: WorkQueueItemsPostponed
     expr: |
       (

@@ -89,8 +89,9 @@ func counter(name, help string, value func(typedqueue.Stats) float64) statsMetri
 	return statsMetric{desc: desc, valueType: prometheus.CounterValue, value: value}
 }
 
-// sample returns the value of m in s, labeled with the name of the queue. A
-// counter also carries the time at which it was created.
+// sample returns the value of m in s, labeled with the name of the queue. If m
+// is a counter and created is nonzero, the result carries created as its
+// creation timestamp.
 func (m statsMetric) sample(s typedqueue.Stats, queueName string, created time.Time) prometheus.Metric {
 	if m.valueType == prometheus.CounterValue && !created.IsZero() {
 		return prometheus.MustNewConstMetricWithCreatedTimestamp(
@@ -100,8 +101,8 @@ func (m statsMetric) sample(s typedqueue.Stats, queueName string, created time.T
 }
 
 // newDurationHistogram returns a histogram with both classic and native
-// buckets. They match controller-runtime's, so that queries can aggregate the
-// queues of both libraries.
+// buckets. The buckets match controller-runtime's, so that queries can aggregate
+// the queues of both libraries.
 func newDurationHistogram(name, help string) *prometheus.HistogramVec {
 	opts := prometheus.HistogramOpts{
 		Name:    name,

@@ -5,15 +5,16 @@
 //	err := queueprom.Watch(prometheus.DefaultRegisterer, "orders", &q.Queue)
 //
 // Metrics that client-go also has keep their names, such as workqueue_depth. Two
-// of them count less than client-go's: the depth excludes items that were added
-// again while processing, and the retries exclude calls to AddAfter. The README
-// lists all the metrics.
+// of those metrics are defined more narrowly than in client-go: workqueue_depth
+// excludes items that were added again while processing, and
+// workqueue_retries_total excludes calls to AddAfter. The README lists all the
+// metrics.
 //
 // # Sharing a registry with Kubernetes
 //
 // A registry accepts only one definition of each metric, and controller-runtime
-// and component-base have their own workqueue metrics. To register beside them,
-// add a prefix:
+// and component-base have their own workqueue metrics. To share a registry with
+// one of those libraries, add a prefix to this package's metrics:
 //
 //	registry := prometheus.WrapRegistererWithPrefix("typedqueue_", metrics.Registry)
 //	err := queueprom.Watch(registry, "orders", &q.Queue)
@@ -57,7 +58,8 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 		return q, q != nil
 	}
 
-	// Stats reads the callbacks, so keep scrapes out until they are set.
+	// A scrape calls q.Stats, which reads OnGet and OnDone. Hold c.mu to block
+	// scrapes until both fields are set.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -71,12 +73,13 @@ func Watch[T comparable](registry prometheus.Registerer, name string, q *typedqu
 
 // WatchStats is like [Watch] for anything that reports Stats, such as a FIFO, a
 // DeltaFIFO or an adapter for another library's queue. It may be called while q
-// is in use. It exports no histograms, and whatever q does not measure, such as
-// the age of a FIFO's attempts, is exported as zero.
+// is in use. WatchStats exports no histograms, and its counters have no creation
+// timestamp. If q does not measure a value, such as the age of a FIFO's
+// attempts, the value is exported as zero.
 //
 // Unlike Watch, WatchStats keeps q alive until [Remove] is called. If q has a
-// method ShuttingDown() bool, another queue can also replace it once that
-// reports true.
+// method ShuttingDown() bool and the method reports true, another queue may be
+// watched under the same name. The new queue then replaces q.
 //
 // The methods of q must be safe for concurrent use, and must not use registry.
 func WatchStats(
@@ -99,8 +102,10 @@ func WatchStats(
 }
 
 // Remove stops exporting the metrics of the named queue, if it is present. The
-// queue itself is not affected. The registry must be one that has been passed
-// to [Watch] or [WatchStats].
+// queue itself is not affected. Call Remove with the registry that was passed to
+// [Watch] or [WatchStats]. On any other registry Remove leaves nothing
+// registered, but the registry may afterward reject other definitions of the
+// workqueue metrics.
 func Remove(registry prometheus.Registerer, name string) {
 	c := lookupCollector(registry)
 	if c == nil {

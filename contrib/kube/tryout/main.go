@@ -9,9 +9,9 @@
 // Tryout builds the module in the current directory against patched copies of
 // client-go and controller-runtime, whose constructors return typedqueue's
 // queues with RetryOnAdd set. A queue that is configured with a custom clock or
-// a custom underlying queue remains client-go's. After the tests, tryout prints
-// how many queues of each kind they created. Its exit status is that of the go
-// command. It passes -count=1 to go test, since cached tests create no queues.
+// a custom underlying queue is not replaced. At the end, tryout prints how many
+// queues of each kind the tests created, and exits with the go command's status.
+// Tryout passes -count=1 to go test, since cached tests create no queues.
 //
 // Run "tryout -help" for the flags.
 package main

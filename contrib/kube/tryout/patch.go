@@ -52,7 +52,7 @@ const shimName = "typedqueue.go"
 //go:embed _patches/*/typedqueue.go
 var shims embed.FS
 
-// patchModule returns the directory of a patched copy of m. It has to be a copy
+// patchModule returns the directory of a patched copy of m. A copy is needed
 // because the go command does not apply overlays to the module cache. The copy
 // is kept between runs, since its path is part of the build cache's keys.
 func patchModule(m module) (string, error) {

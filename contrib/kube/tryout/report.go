@@ -10,9 +10,9 @@ import (
 // A report counts the queues that the tests created.
 type report struct {
 	Replaced    int // work queues that were typedqueue's
-	Exercised   int // those of Replaced that delivered at least one item
+	Exercised   int // replaced queues that delivered at least one item
 	CustomClock int // work queues that remained client-go's because of their clock
-	CustomQueue int // likewise, because of their underlying queue
+	CustomQueue int // work queues that remained client-go's because of their underlying queue
 	Informers   int // informers that used typedqueue's DeltaFIFO
 }
 
