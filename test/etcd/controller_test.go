@@ -70,6 +70,15 @@ func TestCommitFailsAfterLeaseIsLost(t *testing.T) {
 	// Rejoining under the same name does not revive the task.
 	waitForGroup(t, r)
 	checkCommitRejected(c, first, etcd.ErrFenced)
+
+	// Commit failed without asking etcd. Check that etcd rejects the task too.
+	resp, err := c.client.Txn(t.Context()).If(first.Guards()...).Commit()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp.Succeeded {
+		t.Error("the old task's Guards hold after the replica rejoined")
+	}
 	first.result <- etcd.ErrFenced
 
 	second := nextTask()
