@@ -28,8 +28,10 @@
 //
 // # JSON
 //
-// Fields that are unknown or do not apply are null or omitted. The top-level
-// object has these fields, or only "error" if the queue does not exist:
+// Fields that are unknown or do not apply are null or omitted, except that a
+// queue marked statsOnly reports the gauges that it does not measure as zero.
+// The top-level object has these fields, or only "error" if the queue does not
+// exist:
 //
 //	title, at           Page.Title, and the current time in RFC 3339 format
 //	stuckAfterSeconds   Page.StuckAfter

@@ -104,7 +104,7 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 		// The member record tells us which condition has failed.
 		kvs := resp.Responses[0].GetResponseRange().Kvs
 		if len(kvs) == 0 || kvs[0].CreateRevision != t.membership.joinRev {
-			return nil, fmt.Errorf("%w: %q has lost its lease", ErrFenced, t.Member)
+			return nil, fmt.Errorf("%w: %q is no longer a member", ErrFenced, t.Member)
 		}
 		if kvs[0].ModRevision == reportRev {
 			return nil, fmt.Errorf("%w: %q is no longer at revision %d", ErrStale, t.Key, t.Object.Revision)

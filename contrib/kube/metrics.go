@@ -85,8 +85,8 @@ func (r *statsReporter) update() {
 	defer r.mu.Unlock()
 
 	// client-go's depth and counters can only change by one at a time, so each
-	// difference is applied in a loop. If a difference is negative, its loop does
-	// not run.
+	// difference is applied in a loop. Only the depth can decrease, so it has a
+	// loop for each direction.
 	current := r.stats()
 	for range current.Ready - r.reported.Ready {
 		r.depth.Inc()

@@ -82,7 +82,7 @@ func (j *job) newRunner(process func(context.Context, string) error) *typedqueue
 		OnFailure:   j.onFailure,
 
 		// The context passed to Process is canceled once the attempt has run
-		// for Timeout. After Ctrl-C, the attempt has at most GracePeriod left.
+		// for Timeout, or once GracePeriod has passed since Ctrl-C.
 		Timeout:     j.cfg.timeout,
 		GracePeriod: j.cfg.grace,
 

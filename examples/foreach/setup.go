@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log"
+	"net"
 	"net/http"
 
 	"example.com/typedqueue"
@@ -53,6 +54,9 @@ func setUp(cfg config, queue *typedqueue.RateLimitingQueue[string]) (context.Con
 // the job continues without it.
 func (j *job) startDebugPage(ctx context.Context) {
 	page := &debugpage.Page{Title: "foreach"}
+	if host, _, err := net.SplitHostPort(j.cfg.httpAddr); err == nil && host != "" {
+		page.Hosts = []string{host}
+	}
 	if err := debugpage.Watch(page, "files", &j.queue.Queue); err != nil {
 		log.Print(err)
 		return

@@ -112,7 +112,11 @@ func (c *controller) reconcile(ctx context.Context, path string) error {
 // timeUntilQuiet returns how much longer f must remain unchanged. It looks at
 // the disk, because writing may have resumed while f was waiting for a worker.
 func (c *controller) timeUntilQuiet(f file) time.Duration {
-	if !hasVersion(f.path, f.version) {
+	current, err := readVersion(f.path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0 // waiting will not help, so let the attempt fail
+	}
+	if err != nil || !current.equal(f.version) {
 		return c.job.cfg.debounce // the informer has yet to see this change
 	}
 

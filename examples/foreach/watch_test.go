@@ -252,6 +252,18 @@ func TestFileThatIsReadableAgainNoLongerCountsAsFailed(t *testing.T) {
 	p.waitForExit(0)
 }
 
+func TestQueuedFileFailsIfItsDirectoryBecomesUnreadable(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "sub/a")
+	p.enable(unprivilegedEnv)
+	defer p.shell("chmod 755 sub")
+	p.watch("-workers=1", "-attempts=2", ".", "sh", "-c", `echo started >&2; while test -e "$0"; do sleep 0.05; done; false`)
+	p.waitForLog("started")
+
+	p.shell("chmod 000 sub")
+	p.waitForLog("0 done, 1 failed")
+}
+
 func TestFailingCommandThatTouchesItsFileEndsAfterAttempts(t *testing.T) {
 	t.Parallel()
 	p := newProgram(t, "a")

@@ -1,5 +1,5 @@
 // Package command runs an external program on a file. It bounds the memory used
-// for the program's output, and terminates the processes that it leaves behind.
+// for the program's output, and terminates what is left of its process group.
 package command
 
 import (
