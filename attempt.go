@@ -10,7 +10,8 @@ type attempt[T comparable] struct {
 	waited time.Duration // for Queue.OnGet
 
 	// Set by the worker, unless the call returned nil. Items that fail together
-	// have the same endedAt and jitter, so they are also retried together.
+	// have the same endedAt and jitter, so with the default backoff they are
+	// also retried together.
 	result    result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned

@@ -58,8 +58,8 @@ func (q *Queue[T]) idleLocked() bool {
 // runMayEndLocked reports whether a Runner that is waiting for the end of the
 // work should stop waiting.
 func (q *Queue[T]) runMayEndLocked() bool {
-	// After ShutDown, nobody wants to wait for a prerequisite that may never be
-	// met. The caller of ShutDownWithDrain does, and needs the workers to stay.
+	// ShutDown ends the wait for a prerequisite, which may never be met.
+	// ShutDownWithDrain does not, because its caller needs the workers to stay.
 	if q.prerequisites > 0 && q.shutDownCalls > 0 {
 		return true
 	}
