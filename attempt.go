@@ -4,14 +4,19 @@ import "time"
 
 // An attempt is one delivery of an item to a Runner's worker.
 type attempt[T comparable] struct {
-	// Set by the queue at the start.
 	item   T
 	entry  *entry[T]     // nil once the attempt is completed
 	waited time.Duration // for Queue.OnGet
+	worked time.Duration // for Queue.OnDone
 
-	// Set by the worker, unless the call returned nil. Items that fail together
-	// have the same endedAt and jitter, so with the default backoff they are
-	// also retried together.
+	// outcome is nil if the call returned nil, which keeps the usual case cheap.
+	*outcome
+}
+
+// An outcome says how an attempt ended, and what the queue did about it.
+type outcome struct {
+	// Set by the worker. Items that fail together have the same endedAt and
+	// jitter, so with the default backoff they are also retried together.
 	result    result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned
@@ -21,7 +26,11 @@ type attempt[T comparable] struct {
 	// Set by the queue on completion.
 	decision decision
 	retryIn  time.Duration // for Failure.RetryIn
-	worked   time.Duration // for Queue.OnDone
+}
+
+// succeeded reports whether the call returned nil or RequeueAfter for the item.
+func (a *attempt[T]) succeeded() bool {
+	return a.outcome == nil || a.result.kind == resultSuccess
 }
 
 // failure describes a completed attempt that has failed.
@@ -35,20 +44,23 @@ func (a *attempt[T]) failure() Failure[T] {
 	}
 }
 
-// applyLocked carries out the decision for an attempt that is still in flight.
-// It returns the time until the item is retried, or zero if it will not be.
+// succeedLocked records the success of an attempt that is still in flight.
+func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
+	q.stats.Succeeded++
+	q.setHistoryLocked(a.entry, history{})
+	forget(q.Limiter, a.item)
+	if a.outcome != nil && a.result.requeue {
+		q.requeueAfterLocked(a)
+	}
+}
+
+// applyLocked carries out the decision for any other attempt in flight. It
+// returns the time until the item is retried, or zero if it will not be.
 func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration) {
 	e := a.entry
 	q.setHistoryLocked(e, a.decision.history)
 
 	switch a.decision.action {
-	case actionSucceed:
-		q.stats.Succeeded++
-		forget(q.Limiter, e.item)
-		if a.result.requeue {
-			q.requeueAfterLocked(a)
-		}
-		return 0
 	case actionPostpone:
 		q.stats.Postponed++
 		q.markUnfinishedLocked(e, e.attemptPriority())

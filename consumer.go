@@ -6,8 +6,8 @@ import "context"
 // touches the queue's mutex or entries: each of its workers has a consumer, and
 // the run as a whole ends through awaitEndOfRun.
 
-// A consumer is one worker's handle on a queue. Its start method corresponds to
-// Get, and its complete method to Forget or AddRateLimited followed by Done.
+// A consumer is one worker's handle on a queue. Starting an attempt corresponds
+// to Get, and completing it to Forget or AddRateLimited followed by Done.
 // It must be used by one goroutine only.
 type consumer[T comparable] struct {
 	queue       *RateLimitingQueue[T]
@@ -19,30 +19,58 @@ type consumer[T comparable] struct {
 	// context to awaitEndOfRun, which wakes all consumers when it is done.
 	ctx context.Context
 
+	// waiter is the consumer's place in the queue's list of getters.
+	waiter waiter
+
 	// discards, if non-nil, is shared by all consumers of a run. They update it
 	// with the queue locked, so that it reflects the order of completion.
 	discards *discardLog[T]
+
+	// slowAfter is when the current batch becomes slow. It is zero until the
+	// run's watchdog has seen the batch, and never once it has reported it.
+	slowAfter instant
+	watchdog  *watchdog[T]
 
 	// The consumer lends these slices to its worker and then reuses them.
 	batch    []attempt[T] // started but not completed
 	toReport []attempt[T] // completed but not reported
 }
 
-// start blocks until an item is ready, and then starts and returns a batch of
-// attempts. The worker must record their results and call complete. The batch
-// is empty if c.ctx is done or the queue has nothing more to deliver.
-func (c *consumer[T]) start() (batch []attempt[T]) {
+// newConsumer returns a consumer for one worker of p. It must be called before
+// p's watchdog runs.
+func newConsumer[T comparable](p *pool[T]) *consumer[T] {
+	c := &consumer[T]{
+		queue:       p.config.Queue,
+		batchSize:   p.config.BatchSize,
+		maxAttempts: p.config.MaxAttempts,
+		ctx:         p.dequeueCtx,
+		discards:    p.discards,
+		watchdog:    p.watchdog,
+	}
+	c.waiter.cond.L = &c.queue.mu
+	p.watchdog.consumers = append(p.watchdog.consumers, c)
+	return c
+}
+
+// next completes the current batch, if any, and blocks until the worker has
+// something to do: attempts to report, or else a new batch to process. It
+// returns neither if c.ctx is done or the queue has nothing more to deliver.
+//
+// It combines the four methods below in one critical section, so that a worker
+// locks the queue once per call, and once more if there is a report.
+func (c *consumer[T]) next() (toReport, batch []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
 
-	if !c.waitReadyLocked() {
-		return nil
+	toReport = c.completeLocked()
+	if len(toReport) == 0 && c.waitReadyLocked() {
+		batch = c.startLocked()
 	}
-	return c.tryStartLocked()
+	return toReport, batch
 }
 
-// waitReady is the first half of start. It waits for a ready item without
-// taking it, and reports whether there is one.
+// waitReady waits for a ready item without taking it, and reports whether there
+// is one.
 func (c *consumer[T]) waitReady() bool {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
@@ -52,12 +80,16 @@ func (c *consumer[T]) waitReady() bool {
 	return ready
 }
 
-// tryStart is the second half of start. It never blocks, and returns an empty
-// batch if no item is ready.
+// tryStart starts and returns a batch of attempts, which is empty if no item is
+// ready. The worker must record their results and call complete.
 func (c *consumer[T]) tryStart() (batch []attempt[T]) {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
-	return c.tryStartLocked()
+
+	if c.ctx.Err() != nil {
+		return nil
+	}
+	return c.startLocked()
 }
 
 // complete completes the current batch according to its results. It returns the
@@ -69,23 +101,14 @@ func (c *consumer[T]) complete() (toReport []attempt[T]) {
 	return c.completeLocked()
 }
 
-// completeAndTryStart is complete followed, if there is nothing to report, by
-// tryStart, in one critical section.
-func (c *consumer[T]) completeAndTryStart() (toReport, next []attempt[T]) {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-
-	if toReport := c.completeLocked(); len(toReport) > 0 {
-		return toReport, nil
-	}
-	return nil, c.tryStartLocked()
-}
-
 // endReport records that the attempts returned by complete have been reported.
 func (c *consumer[T]) endReport() {
 	c.queue.mu.Lock()
 	defer c.queue.mu.Unlock()
+	c.endReportLocked()
+}
 
+func (c *consumer[T]) endReportLocked() {
 	c.queue.unreported -= len(c.toReport)
 	c.queue.wakeIfIdleOrExhaustedLocked()
 	c.toReport = resetSlice(c.toReport)
@@ -98,27 +121,32 @@ func (c *consumer[T]) waitReadyLocked() bool {
 		if q.canGetLocked() {
 			return true
 		}
-		q.getters.wait(context.Background(), &q.mu) // see consumer.ctx
+		q.getters.add(&c.waiter)
+		c.waiter.cond.Wait() // see consumer.ctx
 	}
 	return false
 }
 
-// tryStartLocked implements tryStart.
-func (c *consumer[T]) tryStartLocked() []attempt[T] {
-	if c.ctx.Err() != nil {
-		return nil
-	}
+// startLocked starts an attempt on each ready item, up to the batch size.
+func (c *consumer[T]) startLocked() []attempt[T] {
 	for len(c.batch) < c.batchSize && c.queue.canGetLocked() {
 		e, waited := c.queue.getLocked()
 		e.runnerOwned = true
 		c.batch = append(c.batch, attempt[T]{item: e.item, entry: e, waited: waited})
 	}
+	c.slowAfter = 0
+	c.watchdog.armLocked()
 	return c.batch
 }
 
 // completeLocked implements complete. For each attempt it decides on an action,
 // applies that action, and then does what Done would do.
 func (c *consumer[T]) completeLocked() []attempt[T] {
+	if len(c.batch) == 0 {
+		c.endReportLocked() // the worker has come back from reporting
+		return nil
+	}
+
 	q := c.queue
 	for i := range c.batch {
 		a := &c.batch[i]
@@ -128,19 +156,22 @@ func (c *consumer[T]) completeLocked() []attempt[T] {
 			continue
 		}
 
-		if a.entry.canceled {
-			a.decision = decision{action: actionIgnore}
-		} else {
+		switch {
+		case a.entry.canceled:
+			// The decision remains actionIgnore.
+		case a.succeeded():
+			q.succeedLocked(a)
+		default:
 			a.decision = decide(&a.result, a.entry.history(), c.maxAttempts)
 			a.retryIn = q.applyLocked(a)
+		}
+		if c.discards != nil && !a.entry.canceled {
+			c.discards.update(a)
 		}
 		a.worked = q.doneLocked(a.entry)
 		a.entry = nil
 
-		if c.discards != nil {
-			c.discards.update(a)
-		}
-		if a.result.kind != resultSuccess || q.OnDone != nil {
+		if !a.succeeded() || q.OnDone != nil {
 			c.toReport = append(c.toReport, *a)
 			q.unreported++
 		}

@@ -17,14 +17,14 @@ type discard[T comparable] struct {
 	seq     int // order of completion
 }
 
-// update records a completed attempt.
+// update records the end of an attempt that was not canceled.
 func (l *discardLog[T]) update(a *attempt[T]) {
-	switch a.decision.action {
-	case actionDiscard:
+	switch {
+	case a.succeeded():
+		l.byItem.delete(a.item)
+	case a.decision.action == actionDiscard:
 		l.lastSeq++
 		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
-	case actionSucceed:
-		l.byItem.delete(a.item)
 	}
 }
 

@@ -71,6 +71,14 @@ func (s *shrinkingMap[K, V]) set(key K, value V) {
 	s.peak = max(s.peak, len(s.m))
 }
 
+// reserve makes room for n keys if s is empty, so that it need not grow in steps.
+func (s *shrinkingMap[K, V]) reserve(n int) {
+	if len(s.m) == 0 && n > s.peak {
+		s.m = make(map[K]V, n)
+		s.peak = n
+	}
+}
+
 func (s *shrinkingMap[K, V]) delete(key K) {
 	delete(s.m, key)
 	if shouldShrink(len(s.m), s.peak) {

@@ -35,7 +35,7 @@ type objectQueue[K comparable, P any] struct {
 	shutDown    bool
 	getters     waitList // goroutines waiting in Pop
 	idleWaiters waitList // goroutines waiting for entries to be empty
-	initial     initialList[K]
+	initial     initialList
 
 	// stats stores only the counters and Failing. The Stats method fills in
 	// the other fields.
@@ -52,6 +52,7 @@ type objectEntry[K comparable, P any] struct {
 	history history
 	state   entryState
 	dirty   bool
+	initial bool // HasSynced is waiting for the key
 
 	// These describe the attempt in flight. Only FIFO sets them.
 	canceled   bool // the key was deleted, so the result is to be ignored
@@ -70,7 +71,7 @@ func (e *objectEntry[K, P]) takePending() P {
 func (q *objectQueue[K, P]) init() {
 	q.delayed = *NewHeap[*objectEntry[K, P]](cmp.Compare[instant])
 	q.timer = newDeadlineTimer(q.expireDeadlines)
-	q.initial = initialList[K]{keys: make(Set[K]), synced: make(chan struct{})}
+	q.initial = initialList{synced: make(chan struct{})}
 }
 
 // checkInitialized panics if q is a zero value.
@@ -185,14 +186,20 @@ func (q *objectQueue[K, P]) popLoop(
 // runAttempt calls process for e, completes the attempt and returns its error.
 func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, limiter RateLimiter[K], process popFunc[K, P]) error {
 	r := result{kind: resultFailure} // in case process panics
-	defer func() { q.completeAttempt(e, initial, r, limiter) }()
+	defer func() { q.completeAttempt(e, initial, &r, limiter) }()
 
 	// Neither e.key nor e.current changes during the attempt.
 	payload := e.current
 	if q.clonePayload != nil {
 		payload = q.clonePayload(payload)
 	}
-	r = classify(process(e.key, payload, initial))
+	err := process(e.key, payload, initial)
+	if err == nil {
+		r.kind = resultSuccess
+		return nil
+	}
+
+	r = classify(err)
 	if r.requeue {
 		// A success consumes the payload, so there would be nothing to requeue.
 		r.kind = max(r.kind, resultFailure)
@@ -233,7 +240,7 @@ func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K,
 	if q.exhaustedLocked() {
 		q.getters.broadcast()
 	}
-	return e, q.initial.keys.Contains(e.key), nil
+	return e, e.initial, nil
 }
 
 // exhaustedLocked reports whether Pop should report shutdown.
@@ -242,7 +249,7 @@ func (q *objectQueue[K, P]) exhaustedLocked() bool {
 }
 
 // completeAttempt ends the attempt on e with result r.
-func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, r result, limiter RateLimiter[K]) {
+func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, r *result, limiter RateLimiter[K]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -251,7 +258,7 @@ func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, 
 		delay = q.applyLocked(e, r, limiter)
 	}
 	if initial && (e.canceled || r.kind == resultSuccess || r.kind == resultTerminal) {
-		q.initial.done(e.key)
+		q.clearInitialLocked(e)
 	}
 
 	var zero P
@@ -276,16 +283,20 @@ func (q *objectQueue[K, P]) completeAttempt(e *objectEntry[K, P], initial bool, 
 
 // applyLocked acts on the result of the attempt on e, and returns the minimum
 // time until its next attempt.
-func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r result, limiter RateLimiter[K]) time.Duration {
+func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r *result, limiter RateLimiter[K]) time.Duration {
+	if r.kind == resultSuccess {
+		q.stats.Succeeded++
+		q.setHistoryLocked(e, history{})
+		forget(limiter, e.key)
+		return 0
+	}
+
 	const noMaxAttempts = 0
-	d := decide(&r, e.history, noMaxAttempts)
+	d := decide(r, e.history, noMaxAttempts)
 	q.setHistoryLocked(e, d.history)
 
 	delay := r.retryAfter
 	switch d.action {
-	case actionSucceed:
-		q.stats.Succeeded++
-		forget(limiter, e.key)
 	case actionDiscard:
 		q.stats.Discarded++
 		forget(limiter, e.key)
@@ -319,7 +330,7 @@ func (q *objectQueue[K, P]) setHistoryLocked(e *objectEntry[K, P], h history) {
 // recycleLocked removes e, which must not be in a list or heap. The caller must
 // not use e afterward.
 func (q *objectQueue[K, P]) recycleLocked(e *objectEntry[K, P]) {
-	q.initial.done(e.key)
+	q.clearInitialLocked(e)
 	q.entries.delete(e.key)
 	*e = objectEntry[K, P]{}
 	q.free.put(e)
@@ -446,32 +457,37 @@ func (q *objectQueue[K, P]) Synced() <-chan struct{} {
 	return q.initial.synced
 }
 
-// An initialList tracks the keys that HasSynced is waiting for.
-type initialList[K comparable] struct {
-	keys   Set[K]        // not processed yet
-	sealed bool          // the first write is over, so no key can join
-	synced chan struct{} // closed once sealed is set and keys is empty
-}
-
-// add records a key that a Replace has enqueued.
-func (l *initialList[K]) add(key K) {
-	if !l.sealed {
-		l.keys.Insert(key)
-	}
+// An initialList counts the keys that HasSynced is waiting for.
+type initialList struct {
+	remaining int           // number of entries whose initial field is set
+	sealed    bool          // the first write is over, so no key can join
+	synced    chan struct{} // closed once sealed is set and remaining is zero
 }
 
 // seal records the end of a write.
-func (l *initialList[K]) seal() {
-	if !l.sealed && l.keys.Len() == 0 {
+func (l *initialList) seal() {
+	if !l.sealed && l.remaining == 0 {
 		close(l.synced)
 	}
 	l.sealed = true
 }
 
-// done records that key needs no further attempt.
-func (l *initialList[K]) done(key K) {
-	if l.keys.Delete(key) && l.keys.Len() == 0 {
-		l.keys = nil // release the memory
-		close(l.synced)
+// markInitialLocked records that a Replace has enqueued e.
+func (q *objectQueue[K, P]) markInitialLocked(e *objectEntry[K, P]) {
+	if !q.initial.sealed && !e.initial {
+		e.initial = true
+		q.initial.remaining++
+	}
+}
+
+// clearInitialLocked records that HasSynced need not wait for e.
+func (q *objectQueue[K, P]) clearInitialLocked(e *objectEntry[K, P]) {
+	if !e.initial {
+		return
+	}
+	e.initial = false
+	q.initial.remaining--
+	if q.initial.remaining == 0 {
+		close(q.initial.synced)
 	}
 }

@@ -7,13 +7,16 @@ import (
 
 // catchPanic calls f. It returns a *PanicError if f panics, and nil otherwise.
 func catchPanic(f func()) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-	}()
+	defer recoverTo(&err)
 	f()
 	return nil
+}
+
+// recoverTo, when deferred, turns a panic into a *PanicError in *err.
+func recoverTo(err *error) {
+	if v := recover(); v != nil {
+		*err = &PanicError{Value: v, Stack: debug.Stack()}
+	}
 }
 
 // errGoexit reports that a callback ended one of our goroutines, as t.Fatal

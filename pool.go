@@ -12,10 +12,10 @@ import (
 // A worker takes each item through these steps. Those with an asterisk run
 // with the queue locked.
 //
-//	consumer.start*     dequeue the item                     consumer.go
+//	consumer.next*      dequeue the item                     consumer.go
 //	worker.process      call Process                         worker.go
 //	  classify          turn its error into a result         result.go
-//	consumer.complete*  end the attempt                      consumer.go
+//	consumer.next*      end the attempt                      consumer.go
 //	  decide            choose an action, such as a retry    result.go
 //	  applyLocked       carry the action out                 attempt.go
 //	worker.report       log, and call OnDone and OnFailure   report.go
@@ -27,6 +27,7 @@ type pool[T comparable] struct {
 	config    Runner[T] // a copy, with defaults filled in
 	untilIdle bool
 	discards  *discardLog[T] // nil unless untilIdle is set
+	watchdog  *watchdog[T]
 
 	// runCtx is done when the caller cancels the run or the pool aborts it.
 	runCtx    context.Context
@@ -64,6 +65,7 @@ func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
 
 	p := &pool[T]{
 		config:     *r,
+		watchdog:   newWatchdog(&r.Queue.Queue),
 		errTimeout: fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
 		tokenSem:   make(chan struct{}, 1),
 	}
@@ -105,6 +107,7 @@ func (p *pool[T]) run() {
 	for range p.config.Workers {
 		workers.Go(newWorker(p).run)
 	}
+	p.background.Go(func() { p.watchdog.run(backgroundCtx, p.logSlowCall) })
 	workers.Wait()
 
 	p.endedUnsynced = q.hasPrerequisites()

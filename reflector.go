@@ -35,7 +35,6 @@ type reflector[K comparable, V any] struct {
 	logger   *slog.Logger
 	fifo     *DeltaFIFO[K, V]
 	state    *syncState[K, V]
-	watchdog *watchdog[context.Context]
 
 	hasListed atomic.Bool // Replace has been called
 	failing   atomic.Bool // a failure has been logged, but no recovery yet
@@ -57,17 +56,12 @@ func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V
 	if r.interval <= 0 {
 		r.interval = defaultPollInterval
 	}
-	r.watchdog = newWatchdog(func(ctx context.Context) {
-		r.logger.WarnContext(ctx, "typedqueue: source has not delivered its list", "after", slowThreshold)
-	})
 	return r
 }
 
 // run calls the Source repeatedly. It returns nil once ctx is done, or the
 // Source's error if that is terminal.
 func (r *reflector[K, V]) run(ctx context.Context) error {
-	defer r.watchdog.stop()
-
 	failures := 0
 	for ctx.Err() == nil {
 		res, watched := r.listAndWatch(ctx)
@@ -106,11 +100,12 @@ func (r *reflector[K, V]) run(ctx context.Context) error {
 // Source kept running after its list.
 func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched time.Duration) {
 	r.state.markListStarted()
-	r.watchdog.begin(ctx)
+	stopWarning := r.warnOfSlowList(ctx)
+	defer stopWarning() // in case the Source calls Goexit
 	if err := catchPanic(func() { res = classify(r.source(ctx, r)) }); err != nil {
 		res = classify(err)
 	}
-	r.watchdog.end()
+	stopWarning()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,6 +118,27 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 		res = classify(errNoList)
 	}
 	return res, watched
+}
+
+// warnOfSlowList logs if the Source writes nothing for longer than
+// slowThreshold, unless stop is called first.
+func (r *reflector[K, V]) warnOfSlowList(ctx context.Context) (stop func()) {
+	stopped := false // guarded by r.mu
+	timer := newDeadlineTimer(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if !stopped && r.firstWriteAt == 0 {
+			r.logger.WarnContext(ctx, "typedqueue: source has not delivered its list", "after", slowThreshold)
+		}
+	})
+	timer.reset(now().add(slowThreshold + time.Nanosecond))
+
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		stopped = true
+		timer.reset(never)
+	}
 }
 
 // resyncEvery resyncs the DeltaFIFO periodically until ctx is done.
@@ -171,7 +187,6 @@ func (r *reflector[K, V]) afterWrite() {
 	r.mu.Unlock()
 
 	if first {
-		r.watchdog.end()
 		r.reportSuccess()
 	}
 }

@@ -12,15 +12,14 @@ const maxLoggedItems = 10
 
 // report logs the completed attempts and passes them to the callbacks.
 func (w *worker[T]) report(completed []attempt[T]) {
-	if len(completed) == 0 {
-		return
-	}
-	defer w.consumer.endReport()
-
 	w.logCompleted(completed)
-	for _, a := range completed {
+	for i := range completed {
+		a := &completed[i]
 		if w.config.Queue.OnDone != nil {
 			w.config.Queue.OnDone(a.item, a.worked)
+		}
+		if a.succeeded() {
+			continue
 		}
 		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
 		if failed && w.config.OnFailure != nil {
@@ -66,6 +65,9 @@ func (w *worker[T]) logCompleted(completed []attempt[T]) {
 
 // logMessage returns the level and message for a, or false if a is not logged.
 func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
+	if a.succeeded() {
+		return 0, "", false
+	}
 	d := a.decision
 	switch {
 	case d.action == actionDiscard:
@@ -122,7 +124,7 @@ func (w *worker[T]) logStrayErrors(batch []attempt[T], errs ItemErrors[T]) {
 	}
 }
 
-func (w *worker[T]) logSlowCall(item T) {
-	w.config.logger().WarnContext(w.pool.callCtx, "typedqueue: attempt is still running",
+func (p *pool[T]) logSlowCall(item T) {
+	p.config.logger().WarnContext(p.callCtx, "typedqueue: attempt is still running",
 		"item", item, "after", slowThreshold)
 }

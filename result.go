@@ -9,8 +9,9 @@ import (
 )
 
 // This file defines what the error returned by an attempt means. Runner and Pop
-// share two pure functions: classify turns the error into a result, and decide
-// combines that with the item's history to choose an action.
+// share two pure functions: classify turns the error into a result and, unless
+// that is a success, decide combines it with the item's history to choose an
+// action.
 
 // A resultKind is the way an attempt ended. The constants are in order of
 // precedence: among joined errors, the greatest kind wins.
@@ -177,12 +178,11 @@ func (h history) empty() bool {
 	return h.failures == 0 && h.postponements == 0
 }
 
-// An action is what a queue does with an item at the end of an attempt.
+// An action is what a queue does with an item after an unsuccessful attempt.
 type action uint8
 
 const (
 	actionIgnore   action = iota // nothing, because the attempt was canceled
-	actionSucceed                // count a success and forget the failures
 	actionPostpone               // try again after the requested delay
 	actionRestore                // try again as if the attempt had not started
 	actionRetry                  // count a failure and try again after a backoff
@@ -196,12 +196,10 @@ type decision struct {
 	history history // replaces the item's history
 }
 
-// decide returns the decision for an attempt with result r on an item with
-// history h. A maxAttempts of zero means no limit.
+// decide returns the decision for an unsuccessful attempt with result r on an
+// item with history h. A maxAttempts of zero means no limit.
 func decide(r *result, h history, maxAttempts int) decision {
 	switch r.kind {
-	case resultSuccess:
-		return decision{action: actionSucceed}
 	case resultInterrupted:
 		return decision{action: actionRestore, history: h}
 	case resultPostponed:

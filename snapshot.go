@@ -118,6 +118,9 @@ func (q *Queue[T]) processingItemsLocked(t instant) []ProcessingItem[T] {
 func (q *Queue[T]) failingItemsLocked() []WaitingItem[T] {
 	items := make([]WaitingItem[T], 0, q.stats.Failing)
 	for e := range q.entries.values() {
+		if len(items) == q.stats.Failing {
+			break
+		}
 		if e.history().failures > 0 {
 			items = append(items, e.waitingItem(0))
 		}

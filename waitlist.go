@@ -27,11 +27,9 @@ func (l *waitList) wait(ctx context.Context, mu *sync.Mutex) {
 	w := l.free.get()
 	defer l.free.put(w)
 	w.cond.L = mu
-	w.waiting = true
-	l.waiters.pushBack(w)
 
 	if ctx.Done() != nil {
-		// Taking mu ensures that the wakeup cannot precede the Wait below. It
+		// Taking mu ensures that the wakeup cannot precede the wait below. It
 		// can come too late, when w has been reused, but is then only spurious.
 		stop := context.AfterFunc(ctx, func() {
 			mu.Lock()
@@ -40,7 +38,14 @@ func (l *waitList) wait(ctx context.Context, mu *sync.Mutex) {
 		})
 		defer stop()
 	}
+	l.add(w)
 	w.cond.Wait()
+}
+
+// add puts w in line. The caller must then call w.cond.Wait.
+func (l *waitList) add(w *waiter) {
+	w.waiting = true
+	l.waiters.pushBack(w)
 }
 
 // waitUntil calls wait until cond returns true or ctx is done, and reports

@@ -1,68 +1,75 @@
 package typedqueue
 
 import (
+	"context"
 	"sync"
 	"time"
 )
 
-// slowThreshold is how long an operation may take before it is logged.
-const slowThreshold = time.Minute
+const (
+	// slowThreshold is how long an operation may take before it is logged.
+	slowThreshold = time.Minute
 
-// A watchdog observes one operation at a time and reports those that take
-// longer than slowThreshold. It is cheaper than a timer per operation, because
-// it resets its timer only when that fires.
-type watchdog[T any] struct {
-	onSlow func(subject T)
+	// sampleInterval is how often a watchdog looks at the calls in flight. It
+	// notices a slow call up to two intervals late, and never early.
+	sampleInterval = 500 * time.Millisecond
+)
 
-	mu       sync.Mutex // guards the fields below; held while onSlow runs
-	timer    *deadlineTimer
-	subject  T
-	deadline instant // never if there is nothing to report
+// A watchdog finds the calls of a run that take longer than slowThreshold. It
+// samples them, so a call needs no clock reading, timer or lock of its own. It
+// does not tick while the workers are idle.
+type watchdog[T comparable] struct {
+	consumers []*consumer[T]
+	timer     *time.Timer
+
+	mu    *sync.Mutex // the queue's; guards armed and each consumer's slowAfter
+	armed bool        // timer is set
 }
 
-func newWatchdog[T any](onSlow func(subject T)) *watchdog[T] {
-	w := &watchdog[T]{onSlow: onSlow, deadline: never}
-	w.timer = newDeadlineTimer(w.check)
-	return w
+func newWatchdog[T comparable](q *Queue[T]) *watchdog[T] {
+	return &watchdog[T]{mu: &q.mu, timer: time.NewTimer(sampleInterval), armed: true}
 }
 
-// begin marks the start of an operation on subject.
-func (w *watchdog[T]) begin(subject T) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.subject = subject
-	w.deadline = now().add(slowThreshold + time.Nanosecond) // strictly longer
-	w.timer.fireBy(w.deadline)
-}
-
-// end marks the end of the operation.
-func (w *watchdog[T]) end() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	var zero T
-	w.subject = zero
-	w.deadline = never
-}
-
-// stop releases the timer. Once it returns, onSlow is no longer called.
-func (w *watchdog[T]) stop() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.deadline = never
-	w.timer.reset(never)
-}
-
-// check is called when the timer fires, usually for an earlier operation.
-func (w *watchdog[T]) check() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	if w.deadline <= now() {
-		w.deadline = never
-		w.onSlow(w.subject)
+// run calls onSlow with the first item of each slow call, until ctx is done.
+func (w *watchdog[T]) run(ctx context.Context, onSlow func(item T)) {
+	for {
+		select {
+		case <-w.timer.C:
+			for _, item := range w.sample() {
+				onSlow(item)
+			}
+		case <-ctx.Done():
+			return
+		}
 	}
-	w.timer.reset(w.deadline)
+}
+
+// sample returns the first item of each call that has become slow.
+func (w *watchdog[T]) sample() (slow []T) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.armed = false
+	t := now()
+	for _, c := range w.consumers {
+		switch {
+		case len(c.batch) == 0 || c.slowAfter == never:
+			continue
+		case c.slowAfter == 0:
+			c.slowAfter = t.add(slowThreshold)
+		case c.slowAfter < t:
+			c.slowAfter = never
+			slow = append(slow, c.batch[0].item)
+		}
+		w.armLocked()
+	}
+	return slow
+}
+
+// armLocked ensures that there will be another sample.
+func (w *watchdog[T]) armLocked() {
+	if !w.armed {
+		w.armed = true
+		w.timer.Reset(sampleInterval)
+	}
 }

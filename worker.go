@@ -13,30 +13,15 @@ var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants toke
 type worker[T comparable] struct {
 	pool     *pool[T]
 	config   *Runner[T]
-	consumer consumer[T]
-	watchdog *watchdog[T]
+	consumer *consumer[T]
 }
 
 func newWorker[T comparable](p *pool[T]) *worker[T] {
-	w := &worker[T]{
-		pool:   p,
-		config: &p.config,
-		consumer: consumer[T]{
-			queue:       p.config.Queue,
-			batchSize:   p.config.BatchSize,
-			maxAttempts: p.config.MaxAttempts,
-			ctx:         p.dequeueCtx,
-			discards:    p.discards,
-		},
-	}
-	w.watchdog = newWatchdog(w.logSlowCall)
-	return w
+	return &worker[T]{pool: p, config: &p.config, consumer: newConsumer(p)}
 }
 
 // run processes items until the run ends.
 func (w *worker[T]) run() {
-	defer w.watchdog.stop()
-
 	loop := w.loop
 	if w.config.RateLimit != nil {
 		loop = w.loopWithRateLimit
@@ -46,18 +31,15 @@ func (w *worker[T]) run() {
 
 // loop processes batches as fast as they become ready.
 func (w *worker[T]) loop() {
-	batch := w.consumer.start()
-	for len(batch) > 0 {
-		w.process(batch)
-
-		// Starting the next batch while completing this one means that a busy
-		// worker locks the queue only once per call.
-		toReport, next := w.consumer.completeAndTryStart()
-		w.report(toReport)
-		if len(next) == 0 {
-			next = w.consumer.start()
+	for {
+		switch toReport, batch := w.consumer.next(); {
+		case len(toReport) > 0:
+			w.report(toReport)
+		case len(batch) > 0:
+			w.process(batch)
+		default:
+			return
 		}
-		batch = next
 	}
 }
 
@@ -69,7 +51,15 @@ func (w *worker[T]) loopWithRateLimit() {
 			return
 		}
 		w.process(batch)
-		w.report(w.consumer.complete())
+		w.completeAndReport()
+	}
+}
+
+// completeAndReport ends the current batch without starting another.
+func (w *worker[T]) completeAndReport() {
+	if toReport := w.consumer.complete(); len(toReport) > 0 {
+		defer w.consumer.endReport()
+		w.report(toReport)
 	}
 }
 
@@ -78,10 +68,10 @@ func (w *worker[T]) loopWithRateLimit() {
 func (w *worker[T]) handleGoexit() {
 	w.pool.abort(errGoexit)
 	markInterrupted(w.consumer.batch)
-	w.report(w.consumer.complete())
+	w.completeAndReport()
 }
 
-// startWithToken is like consumer.start but also waits for a token.
+// startWithToken waits for a ready item and a token, and starts a batch.
 //
 // It takes the token only once an item is ready, and one worker at a time.
 // Otherwise waiting workers would each hold a token and later spend them all at
@@ -137,24 +127,26 @@ func (w *worker[T]) process(batch []attempt[T]) {
 		defer cancel()
 	}
 
-	// setResults runs inside catchPanic because the error's methods may panic.
-	w.watchdog.begin(batch[0].item)
-	panicErr := catchPanic(func() {
-		if err := w.call(ctx, batch); err != nil {
-			w.setResults(ctx, batch, err)
-		}
-	})
-	w.watchdog.end()
-	if panicErr != nil {
+	if panicErr := w.call(ctx, batch); panicErr != nil {
 		w.setResults(ctx, batch, panicErr)
 	}
 }
 
-func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) error {
+// call calls Process or ProcessBatch and records its error, if any. It returns
+// a *PanicError if either step panics, as the error's methods may.
+func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) (panicErr error) {
+	defer recoverTo(&panicErr)
+
+	var err error
 	if w.config.Process != nil {
-		return w.config.Process(ctx, batch[0].item)
+		err = w.config.Process(ctx, batch[0].item)
+	} else {
+		err = w.config.ProcessBatch(ctx, itemsOf(batch))
 	}
-	return w.config.ProcessBatch(ctx, itemsOf(batch))
+	if err != nil {
+		w.setResults(ctx, batch, err)
+	}
+	return nil
 }
 
 // itemsOf returns the items of batch in a new slice.
@@ -169,7 +161,7 @@ func itemsOf[T comparable](batch []attempt[T]) []T {
 // markInterrupted makes the items of batch return to the queue without a failure.
 func markInterrupted[T comparable](batch []attempt[T]) {
 	for i := range batch {
-		batch[i].result = result{kind: resultInterrupted}
+		batch[i].outcome = &outcome{result: result{kind: resultInterrupted}}
 	}
 }
 
@@ -192,8 +184,7 @@ func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err erro
 
 	for i := range batch {
 		a := &batch[i]
-		a.endedAt = endedAt
-		a.stopping = stopping
+		a.outcome = &outcome{endedAt: endedAt, stopping: stopping}
 		if itemErr := itemErrs[a.item]; itemErr != nil {
 			a.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
 			a.jitter = rand.Float64()
