@@ -119,6 +119,18 @@ func ExampleDelayingQueue() {
 	// certificate is due
 }
 
+func ExampleDelayingQueue_Debounce() {
+	var q typedqueue.DelayingQueue[string]
+	for range 3 {
+		q.Debounce("config.yaml", 10*time.Millisecond, time.Second)
+	}
+
+	path, _ := q.Get() // 10ms after the last call
+	defer q.Done(path)
+	fmt.Println("reloading", path)
+	// Output: reloading config.yaml
+}
+
 // This is a hand-written worker. Most programs use a Runner instead.
 func ExampleRateLimitingQueue() {
 	var q typedqueue.RateLimitingQueue[string]
@@ -163,7 +175,7 @@ func ExampleRunner() {
 			return nil // an error would cause a retry
 		},
 		Workers:     4,
-		MaxAttempts: 5,
+		MaxAttempts: 20, // outlasts an outage of 7 minutes
 		Timeout:     time.Minute,
 	}
 	if err := r.RunUntilIdle(context.Background()); err != nil {
@@ -172,6 +184,29 @@ func ExampleRunner() {
 	// Unordered output:
 	// updated ann
 	// updated bob
+}
+
+func ExampleRetryAfter() {
+	var q typedqueue.RateLimitingQueue[string]
+	q.Add("report")
+
+	busy := true
+	r := typedqueue.Runner[string]{
+		Queue:       &q,
+		MaxAttempts: 1, // RetryAfter does not use up an attempt
+		Process: func(ctx context.Context, name string) error {
+			if busy {
+				busy = false
+				return typedqueue.RetryAfter(10*time.Millisecond, errors.New("server is busy"))
+			}
+			fmt.Println("uploaded", name)
+			return nil
+		},
+	}
+	if err := r.RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output: uploaded report
 }
 
 func ExampleIncompleteError() {
@@ -225,22 +260,27 @@ func ExampleFIFO() {
 	// web bob
 }
 
+// Replace notices a deletion that the producer missed, and records a tombstone.
 func ExampleDeltaFIFO() {
 	type repo struct{ name, owner string }
-
 	repoName := func(r repo) string { return r.name }
-	repos := typedqueue.NewStore(repoName)
-	q := typedqueue.NewDeltaFIFO(repoName)
-	q.KnownObjects = repos // deletions of unknown objects are ignored
 
-	q.Add(repo{name: "api", owner: "ann"})
+	// The consumer has already processed two objects.
+	repos := typedqueue.NewStore(repoName)
+	repos.Add(repo{name: "api", owner: "ann"})
+	repos.Add(repo{name: "web", owner: "ann"})
+
+	q := typedqueue.NewDeltaFIFO(repoName)
+	q.KnownObjects = repos
+
+	// The producer sees one change, loses its connection, and lists again.
 	q.Update(repo{name: "api", owner: "bob"})
-	q.Delete(repo{name: "api", owner: "bob"})
+	q.Replace([]repo{{name: "api", owner: "eve"}})
 	q.ShutDown() // Pop still delivers what is pending
 
 	process := func(name string, deltas typedqueue.Deltas[repo], _ bool) error {
 		for _, d := range deltas {
-			fmt.Println(name, d.Type, d.Object.owner)
+			fmt.Println(d.Type, d.Object, "tombstone:", d.FinalStateUnknown)
 			if d.Type == typedqueue.Deleted {
 				repos.DeleteKey(name)
 			} else {
@@ -254,26 +294,12 @@ func ExampleDeltaFIFO() {
 		log.Fatal(err)
 	}
 	// Output:
-	// api Added ann
-	// api Updated bob
-	// api Deleted bob
+	// Updated {api bob} tombstone: false
+	// Replaced {api eve} tombstone: false
+	// Deleted {web ann} tombstone: true
 }
 
 func ExampleStore() {
-	type repo struct{ name, owner string }
-
-	repos := typedqueue.NewStore(func(r repo) string { return r.name })
-	repos.Add(repo{name: "api", owner: "ann"})
-	repos.Update(repo{name: "api", owner: "bob"})
-
-	if r, ok := repos.Get("api"); ok {
-		fmt.Println(r.owner)
-	}
-	// Output:
-	// bob
-}
-
-func ExampleIndex() {
 	type repo struct{ name, owner string }
 
 	repos := typedqueue.NewStore(func(r repo) string { return r.name })
@@ -427,39 +453,4 @@ func ExampleSet() {
 	// a is new: true
 	// b is new: false
 	// [a b c]
-}
-
-func ExampleRetryAfter() {
-	var q typedqueue.RateLimitingQueue[string]
-	q.Add("report")
-
-	busy := true
-	r := typedqueue.Runner[string]{
-		Queue:       &q,
-		MaxAttempts: 1, // RetryAfter does not use up an attempt
-		Process: func(ctx context.Context, name string) error {
-			if busy {
-				busy = false
-				return typedqueue.RetryAfter(10*time.Millisecond, errors.New("server is busy"))
-			}
-			fmt.Println("uploaded", name)
-			return nil
-		},
-	}
-	if err := r.RunUntilIdle(context.Background()); err != nil {
-		log.Fatal(err)
-	}
-	// Output: uploaded report
-}
-
-func ExampleDelayingQueue_Debounce() {
-	var q typedqueue.DelayingQueue[string]
-	for range 3 {
-		q.Debounce("config.yaml", 10*time.Millisecond, time.Second)
-	}
-
-	path, _ := q.Get() // 10ms after the last call
-	defer q.Done(path)
-	fmt.Println("reloading", path)
-	// Output: reloading config.yaml
 }
