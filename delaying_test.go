@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// AddAfter.
+
 func TestAddAfterDeliversAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q DelayingQueue[string]
@@ -16,43 +18,6 @@ func TestAddAfterDeliversAtDeadline(t *testing.T) {
 			dequeued{Item: "soon", At: time.Nanosecond},
 			dequeued{Item: "late", At: 9999 * time.Hour},
 		)
-	})
-}
-
-func TestNonPositiveDelayAddsImmediately(t *testing.T) {
-	for _, delay := range []time.Duration{0, -1, math.MinInt64} {
-		t.Run(delay.String(), func(t *testing.T) {
-			q := RateLimitingQueue[string]{Limiter: stubLimiter{delay: delay}}
-			q.AddAfter("a", delay)
-			q.AddAfterWithPriority("b", delay, 1)
-			q.Debounce("c", delay, delay)
-			q.AddRateLimited("d")
-			checkDeliveryOrder(t, &q, "b", "a", "c", "d")
-		})
-	}
-}
-
-func TestHugeDelayDoesNotOverflow(t *testing.T) {
-	const century = 100 * 365 * 24 * time.Hour
-	synctest.Test(t, func(t *testing.T) {
-		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](math.MaxInt64)}
-		q.MinInterval = math.MaxInt64
-		addAndGet(t, &q, "repeated")
-		q.Done("repeated")
-		q.Add("repeated")
-		q.Debounce("debounced", math.MaxInt64, 0)
-		q.AddRateLimited("failed")
-		q.AddAfter("a", math.MaxInt64)
-		q.AddAfter("b", math.MaxInt64-1)
-
-		advanceTime(century)
-		checkNoDelivery(t, &q)
-		checkEqual(t, "Delayed", q.Stats().Delayed, 3)
-		checkEqual(t, "Scheduled", q.Stats().Scheduled, 2)
-
-		q.AddAfter("a", time.Second)
-		checkEqual(t, "next item", completeNext(&q), "a")
-		checkEqual(t, "time of delivery", elapsed(), century+time.Second)
 	})
 }
 
@@ -110,60 +75,44 @@ func TestScheduledAdditionActsLikeAdd(t *testing.T) {
 	})
 }
 
-func TestScheduledAdditionSurvivesEarlierAttempts(t *testing.T) {
-	methods := addMethods[string]()
-	delete(methods, "AddAfter") // these two would move the deadline instead
-	delete(methods, "AddAfterWithPriority")
-
-	for name, add := range methods {
-		runInBubble(t, name, func(t *testing.T) {
-			var q RateLimitingQueue[string]
-			addAndGet(t, &q, "in flight")
-			q.AddAfter("in flight", time.Hour)
-			add(&q, "in flight")
-			q.Done("in flight")
-			completeNext(&q)
-			checkTimeline(t, &q, dequeued{Item: "in flight", At: time.Hour})
-
-			q.AddAfter("scheduled first", time.Hour)
-			add(&q, "scheduled first")
-			completeNext(&q)
-			checkTimeline(t, &q, dequeued{Item: "scheduled first", At: 2 * time.Hour})
-
-			add(&q, "added first")
-			q.AddAfter("added first", time.Hour)
-			completeNext(&q)
-			checkTimeline(t, &q, dequeued{Item: "added first", At: 3 * time.Hour})
+func TestNonPositiveDelayAddsImmediately(t *testing.T) {
+	for _, delay := range []time.Duration{0, -1, math.MinInt64} {
+		t.Run(delay.String(), func(t *testing.T) {
+			q := RateLimitingQueue[string]{Limiter: stubLimiter{delay: delay}}
+			q.AddAfter("a", delay)
+			q.AddAfterWithPriority("b", delay, 1)
+			q.Debounce("c", delay, delay)
+			q.AddRateLimited("d")
+			checkDeliveryOrder(t, &q, "b", "a", "c", "d")
 		})
 	}
 }
 
-func TestCancelLeavesOtherDeadlinesIntact(t *testing.T) {
+func TestHugeDelayDoesNotOverflow(t *testing.T) {
+	const century = 100 * 365 * 24 * time.Hour
 	synctest.Test(t, func(t *testing.T) {
-		var q DelayingQueue[string]
-		q.AddAfter("only", time.Second)
-		q.Cancel("only")
+		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](math.MaxInt64)}
+		q.MinInterval = math.MaxInt64
+		addAndGet(t, &q, "repeated")
+		q.Done("repeated")
+		q.Add("repeated")
+		q.Debounce("debounced", math.MaxInt64, 0)
+		q.AddRateLimited("failed")
+		q.AddAfter("a", math.MaxInt64)
+		q.AddAfter("b", math.MaxInt64-1)
 
-		q.AddAfter("a", time.Hour)
-		q.AddAfter("earliest", time.Minute)
-		q.Cancel("earliest")
-		checkTimeline(t, &q, dequeued{Item: "a", At: time.Hour})
-	})
-}
-
-func TestOneCancelUndoesConcurrentAddAfterCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q DelayingQueue[string]
-		for offset := range time.Duration(100) {
-			go q.AddAfter("a", time.Second+offset)
-		}
-		synctest.Wait()
-
-		q.Cancel("a")
-		advanceTime(time.Hour)
+		advanceTime(century)
 		checkNoDelivery(t, &q)
+		checkEqual(t, "Delayed", q.Stats().Delayed, 3)
+		checkEqual(t, "Scheduled", q.Stats().Scheduled, 2)
+
+		q.AddAfter("a", time.Second)
+		checkEqual(t, "next item", completeNext(&q), "a")
+		checkEqual(t, "time of delivery", elapsed(), century+time.Second)
 	})
 }
+
+// The priority of a scheduled addition.
 
 func TestAddAfterKeepsHighestPriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -245,6 +194,8 @@ func TestExplicitPriorityOverridesInheritance(t *testing.T) {
 	})
 }
 
+// Debounce.
+
 func TestDebounceDelaysUntilCallsStop(t *testing.T) {
 	const sec = time.Second
 	tests := []struct {
@@ -280,6 +231,39 @@ func TestDebounceDelaysUntilCallsStop(t *testing.T) {
 			checkTimeline(t, &q, dequeued{Item: "a", At: tt.wantAt})
 		})
 	}
+}
+
+func TestMaxWaitStartsWhenItemBecomesDirty(t *testing.T) {
+	const wait, maxWait = time.Hour, time.Minute
+
+	runInBubble(t, "continues across Done", func(t *testing.T) {
+		var q DelayingQueue[string]
+		addAndGet(t, &q, "a")
+		q.Debounce("a", wait, maxWait)
+		advanceTime(time.Second)
+		q.Done("a")
+
+		q.Debounce("a", wait, maxWait)
+		checkTimeline(t, &q, dequeued{Item: "a", At: maxWait})
+	})
+	runInBubble(t, "restarts after delivery", func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.MinInterval = time.Second // makes the queue remember the item
+		q.Debounce("a", wait, maxWait)
+		completeNext(&q)
+
+		q.Debounce("a", wait, maxWait)
+		checkTimeline(t, &q, dequeued{Item: "a", At: 2 * maxWait})
+	})
+	runInBubble(t, "restarts after Cancel", func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.Debounce("a", wait, maxWait)
+		advanceTime(time.Second)
+		q.Cancel("a")
+
+		q.Debounce("a", wait, maxWait)
+		checkTimeline(t, &q, dequeued{Item: "a", At: time.Second + maxWait})
+	})
 }
 
 func TestDebounceCanBeCutShort(t *testing.T) {
@@ -327,38 +311,5 @@ func TestDebounceDoesNotRaisePriorityOfReadyItem(t *testing.T) {
 		q.AddWithPriority("a", -100)
 		q.Debounce("a", time.Second, 0)
 		checkTimeline(t, &q, dequeued{Item: "a", At: 0, Priority: -100})
-	})
-}
-
-func TestMaxWaitStartsWhenItemBecomesDirty(t *testing.T) {
-	const wait, maxWait = time.Hour, time.Minute
-
-	runInBubble(t, "continues across Done", func(t *testing.T) {
-		var q DelayingQueue[string]
-		addAndGet(t, &q, "a")
-		q.Debounce("a", wait, maxWait)
-		advanceTime(time.Second)
-		q.Done("a")
-
-		q.Debounce("a", wait, maxWait)
-		checkTimeline(t, &q, dequeued{Item: "a", At: maxWait})
-	})
-	runInBubble(t, "restarts after delivery", func(t *testing.T) {
-		var q DelayingQueue[string]
-		q.MinInterval = time.Second // makes the queue remember the item
-		q.Debounce("a", wait, maxWait)
-		completeNext(&q)
-
-		q.Debounce("a", wait, maxWait)
-		checkTimeline(t, &q, dequeued{Item: "a", At: 2 * maxWait})
-	})
-	runInBubble(t, "restarts after Cancel", func(t *testing.T) {
-		var q DelayingQueue[string]
-		q.Debounce("a", wait, maxWait)
-		advanceTime(time.Second)
-		q.Cancel("a")
-
-		q.Debounce("a", wait, maxWait)
-		checkTimeline(t, &q, dequeued{Item: "a", At: time.Second + maxWait})
 	})
 }

@@ -1,6 +1,7 @@
 package typedqueue
 
 import (
+	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -10,61 +11,7 @@ import (
 	"testing/synctest"
 )
 
-type (
-	revisionDeltaFIFO = DeltaFIFO[string, revision]
-	revisionDelta     = Delta[revision]
-	revisionDeltas    = Deltas[revision]
-)
-
-func added(r revision) revisionDelta    { return revisionDelta{Type: Added, Object: r} }
-func updated(r revision) revisionDelta  { return revisionDelta{Type: Updated, Object: r} }
-func deleted(r revision) revisionDelta  { return revisionDelta{Type: Deleted, Object: r} }
-func replaced(r revision) revisionDelta { return revisionDelta{Type: Replaced, Object: r} }
-func resynced(r revision) revisionDelta { return revisionDelta{Type: Sync, Object: r} }
-
-func tombstoned(r revision) revisionDelta {
-	return revisionDelta{Type: Deleted, Object: r, FinalStateUnknown: true}
-}
-
-// fakeKnownObjects implements KnownObjects with a fixed list of keys.
-type fakeKnownObjects[K comparable, V any] struct {
-	keys []K
-	get  func(K) (V, bool)
-}
-
-func (f fakeKnownObjects[K, V]) Keys() []K           { return f.keys }
-func (f fakeKnownObjects[K, V]) Get(key K) (V, bool) { return f.get(key) }
-
-// newDeltaFIFOKnowing returns an empty DeltaFIFO whose KnownObjects are objs,
-// in that order.
-func newDeltaFIFOKnowing(objs ...revision) *revisionDeltaFIFO {
-	store := NewStore(revisionKey)
-	known := fakeKnownObjects[string, revision]{get: store.Get}
-	for _, obj := range objs {
-		store.Add(obj)
-		known.keys = append(known.keys, obj.Key)
-	}
-
-	q := NewDeltaFIFO(revisionKey)
-	q.KnownObjects = known
-	return q
-}
-
-// nextVersion is a Transform whose result shows how often it was applied.
-func nextVersion(r revision) revision {
-	r.Version++
-	return r
-}
-
-func TestDeltasOldestAndNewestReturnTheEnds(t *testing.T) {
-	deltas := revisionDeltas{added(a1), updated(a2), deleted(a3)}
-	checkEqual(t, "Oldest()", deltas.Oldest(), added(a1))
-	checkEqual(t, "Newest()", deltas.Newest(), deleted(a3))
-
-	var empty revisionDeltas
-	checkPanics(t, "empty Deltas", func() { empty.Oldest() })
-	checkPanics(t, "empty Deltas", func() { empty.Newest() })
-}
+// Recording changes.
 
 func TestDeltaFIFOAccumulatesChangesUntilPop(t *testing.T) {
 	q := NewDeltaFIFO(revisionKey)
@@ -90,6 +37,16 @@ func TestDeltaFIFOAccumulatesChangesUntilPop(t *testing.T) {
 	checkPops(t, q, revisionDeltas{added(b1)}, revisionDeltas{added(a4)})
 }
 
+func TestDeltasOldestAndNewestReturnTheEnds(t *testing.T) {
+	deltas := revisionDeltas{added(a1), updated(a2), deleted(a3)}
+	checkEqual(t, "Oldest()", deltas.Oldest(), added(a1))
+	checkEqual(t, "Newest()", deltas.Newest(), deleted(a3))
+
+	var empty revisionDeltas
+	checkPanics(t, "empty Deltas", func() { empty.Oldest() })
+	checkPanics(t, "empty Deltas", func() { empty.Newest() })
+}
+
 func TestDeltaFIFOKeepsPositionOfPendingKey(t *testing.T) {
 	q := NewDeltaFIFO(revisionKey)
 	q.Add(a1)
@@ -100,6 +57,83 @@ func TestDeltaFIFOKeepsPositionOfPendingKey(t *testing.T) {
 	q.Replace([]revision{b2, a4})
 	checkEqual(t, "Keys()", q.Keys(), []string{"a", "b"})
 }
+
+func TestDeltaFIFOCoalescesChangesOfSameType(t *testing.T) {
+	q := NewDeltaFIFO(revisionKey)
+	q.Coalesce = true
+	q.Add(a1)
+	q.Add(a2)
+	q.Update(a3)
+	q.Update(a4)
+	q.Delete(a1) // of two deletions, the first still wins
+	q.Delete(a2)
+	q.Replace([]revision{a3})
+	q.Replace([]revision{a4})
+	checkPops(t, q, revisionDeltas{added(a2), updated(a4), deleted(a1), replaced(a4)})
+}
+
+func TestDeltaFIFOAddIfNotPresentKeepsPendingChanges(t *testing.T) {
+	q := NewDeltaFIFO(revisionKey)
+	q.AddIfNotPresent(nil)
+	q.AddIfNotPresent(revisionDeltas{added(a1), deleted(a2)})
+	q.AddIfNotPresent(revisionDeltas{updated(a3)})
+	checkPops(t, q, revisionDeltas{added(a1), deleted(a2)})
+}
+
+func TestDeltaFIFOTransformsIncomingObjectsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newDeltaFIFOKnowing(b1)
+		q.Transform = nextVersion
+		q.Add(a1)
+		q.Update(a2)
+		q.Delete(a3)
+		popWith(q, returning(errTest))
+		checkPops(t, q, revisionDeltas{added(a2), updated(a3), deleted(a4)})
+
+		q.Resync()
+		q.Replace([]revision{a1})
+		q.DeleteKey("a")
+		q.AddIfNotPresent(revisionDeltas{added(c1)})
+		checkPops(t, q,
+			revisionDeltas{resynced(b1), tombstoned(b1)},
+			revisionDeltas{replaced(a2), tombstoned(a2)},
+			revisionDeltas{added(c1)},
+		)
+	})
+}
+
+func TestDeltaFIFOComputesKeyAfterTransform(t *testing.T) {
+	q := NewDeltaFIFO(revisionKey)
+	q.Transform = func(r revision) revision {
+		r.Key = strings.ToLower(r.Key)
+		return r
+	}
+	q.Replace([]revision{{Key: "A", Version: 1}})
+	q.Delete(revision{Key: "A", Version: 2})
+
+	checkEqual(t, "Keys()", q.Keys(), []string{"a"})
+	checkPops(t, q, revisionDeltas{replaced(a1), deleted(a2)})
+}
+
+func TestDeltaFIFORejectsWritesAfterShutDown(t *testing.T) {
+	q := newDeltaFIFOKnowing(b1)
+	q.Add(a1)
+	q.ShutDown()
+
+	q.Add(c1)
+	q.Update(a2)
+	q.AddIfNotPresent(revisionDeltas{added(c1)})
+	q.Delete(a1)
+	q.DeleteKey("b")
+	q.Replace([]revision{b2, c1})
+	q.Resync()
+
+	checkEqual(t, "Stats()", q.Stats(), Stats{Ready: 1, Adds: 1, Rejected: 7})
+	checkPops(t, q, revisionDeltas{added(a1)})
+	checkErrorIs(t, "Pop()", q.Pop(t.Context(), acceptPayload), ErrShutDown)
+}
+
+// Deletions, Replace and Resync.
 
 func TestDeltaFIFOCollapsesConsecutiveDeletions(t *testing.T) {
 	t.Run("first deletion wins", func(t *testing.T) {
@@ -229,62 +263,7 @@ func TestDeltaFIFOSkipsKnownObjectThatHasVanished(t *testing.T) {
 	checkPops(t, q)
 }
 
-func TestDeltaFIFOTransformsIncomingObjectsOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := newDeltaFIFOKnowing(b1)
-		q.Transform = nextVersion
-		q.Add(a1)
-		q.Update(a2)
-		q.Delete(a3)
-		popWith(q, returning(errTest))
-		checkPops(t, q, revisionDeltas{added(a2), updated(a3), deleted(a4)})
-
-		q.Resync()
-		q.Replace([]revision{a1})
-		q.DeleteKey("a")
-		q.AddIfNotPresent(revisionDeltas{added(c1)})
-		checkPops(t, q,
-			revisionDeltas{resynced(b1), tombstoned(b1)},
-			revisionDeltas{replaced(a2), tombstoned(a2)},
-			revisionDeltas{added(c1)},
-		)
-	})
-}
-
-func TestDeltaFIFOComputesKeyAfterTransform(t *testing.T) {
-	q := NewDeltaFIFO(revisionKey)
-	q.Transform = func(r revision) revision {
-		r.Key = strings.ToLower(r.Key)
-		return r
-	}
-	q.Replace([]revision{{Key: "A", Version: 1}})
-	q.Delete(revision{Key: "A", Version: 2})
-
-	checkEqual(t, "Keys()", q.Keys(), []string{"a"})
-	checkPops(t, q, revisionDeltas{replaced(a1), deleted(a2)})
-}
-
-func TestDeltaFIFOCoalescesChangesOfSameType(t *testing.T) {
-	q := NewDeltaFIFO(revisionKey)
-	q.Coalesce = true
-	q.Add(a1)
-	q.Add(a2)
-	q.Update(a3)
-	q.Update(a4)
-	q.Delete(a1) // of two deletions, the first still wins
-	q.Delete(a2)
-	q.Replace([]revision{a3})
-	q.Replace([]revision{a4})
-	checkPops(t, q, revisionDeltas{added(a2), updated(a4), deleted(a1), replaced(a4)})
-}
-
-func TestDeltaFIFOAddIfNotPresentKeepsPendingChanges(t *testing.T) {
-	q := NewDeltaFIFO(revisionKey)
-	q.AddIfNotPresent(nil)
-	q.AddIfNotPresent(revisionDeltas{added(a1), deleted(a2)})
-	q.AddIfNotPresent(revisionDeltas{updated(a3)})
-	checkPops(t, q, revisionDeltas{added(a1), deleted(a2)})
-}
+// Consumers.
 
 func TestDeltaFIFORequeuesFailedChangesAheadOfNewerOnes(t *testing.T) {
 	tests := []struct {
@@ -418,6 +397,63 @@ func TestDeltaFIFORequeuesFailedChangesAheadOfNewerOnes(t *testing.T) {
 	}
 }
 
+func TestDeltaFIFOSharesNoSlicesWithCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewDeltaFIFO(revisionKey)
+		q.Coalesce = true // makes the queue overwrite its own slice
+		original := revisionDeltas{added(a1), updated(a2)}
+
+		held := map[string]revisionDeltas{"AddIfNotPresent": slices.Clone(original)}
+		q.AddIfNotPresent(held["AddIfNotPresent"])
+		held["Get"], _ = q.Get("a")
+		q.Pop(t.Context(), func(_ string, deltas revisionDeltas, _ bool) error {
+			held["Pop"] = deltas
+			q.Update(a3)
+			return errTest
+		})
+		q.Update(a4)
+
+		for method, deltas := range held {
+			checkEqual(t, "slice of "+method, deltas, original)
+			clear(deltas)
+		}
+		checkPops(t, q, revisionDeltas{added(a1), updated(a4)})
+	})
+}
+
+func TestDeltaFIFOConvergesWithConcurrentProducersAndConsumers(t *testing.T) {
+	keys := []string{"a", "b", "c"}
+	for trial := range 100 {
+		source := NewStore(revisionKey)
+		replica := NewStore(revisionKey)
+		q := NewDeltaFIFO(revisionKey)
+		q.KnownObjects = replica
+		q.Limiter = fixedBackoff[string](0)
+		q.Coalesce = trial%2 == 0
+
+		var consumers sync.WaitGroup
+		for range 3 {
+			consumers.Go(func() { replicateUnreliably(t, q, replica) })
+		}
+		for _, missed := range keys {
+			var producers sync.WaitGroup
+			for _, key := range keys {
+				producers.Go(func() { writeRandomChanges(source, q, key) })
+			}
+			producers.Wait()
+
+			if rand.IntN(2) == 0 {
+				source.DeleteKey(missed) // a deletion that only the list reveals
+				q.Replace(source.List())
+			}
+		}
+		q.ShutDown()
+		consumers.Wait()
+
+		checkSameElements(t, "replica", replica.List(), source.List())
+	}
+}
+
 func TestDeltaFIFOHasSyncedWaitsForDeletions(t *testing.T) {
 	q := newDeltaFIFOKnowing(a1, b1, c1)
 	q.Replace([]revision{b2})
@@ -453,47 +489,7 @@ func TestDeltaFIFOHasSyncedIgnoresResync(t *testing.T) {
 	checkInitialKeys(t, q, "b", "a")
 }
 
-func TestDeltaFIFORejectsWritesAfterShutDown(t *testing.T) {
-	q := newDeltaFIFOKnowing(b1)
-	q.Add(a1)
-	q.ShutDown()
-
-	q.Add(c1)
-	q.Update(a2)
-	q.AddIfNotPresent(revisionDeltas{added(c1)})
-	q.Delete(a1)
-	q.DeleteKey("b")
-	q.Replace([]revision{b2, c1})
-	q.Resync()
-
-	checkEqual(t, "Stats()", q.Stats(), Stats{Ready: 1, Adds: 1, Rejected: 7})
-	checkPops(t, q, revisionDeltas{added(a1)})
-	checkErrorIs(t, "Pop()", q.Pop(t.Context(), acceptPayload), ErrShutDown)
-}
-
-func TestDeltaFIFOSharesNoSlicesWithCallers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := NewDeltaFIFO(revisionKey)
-		q.Coalesce = true // makes the queue overwrite its own slice
-		original := revisionDeltas{added(a1), updated(a2)}
-
-		held := map[string]revisionDeltas{"AddIfNotPresent": slices.Clone(original)}
-		q.AddIfNotPresent(held["AddIfNotPresent"])
-		held["Get"], _ = q.Get("a")
-		q.Pop(t.Context(), func(_ string, deltas revisionDeltas, _ bool) error {
-			held["Pop"] = deltas
-			q.Update(a3)
-			return errTest
-		})
-		q.Update(a4)
-
-		for method, deltas := range held {
-			checkEqual(t, "slice of "+method, deltas, original)
-			clear(deltas)
-		}
-		checkPops(t, q, revisionDeltas{added(a1), updated(a4)})
-	})
-}
+// Panics.
 
 func TestDeltaFIFOWriteChangesNothingIfCallbackPanics(t *testing.T) {
 	badKey := revision{Key: "panics in key function"}
@@ -541,37 +537,63 @@ func TestDeltaFIFOWriteChangesNothingIfCallbackPanics(t *testing.T) {
 	checkPops(t, q, revisionDeltas{added(a1)})
 }
 
-func TestDeltaFIFOConvergesWithConcurrentProducersAndConsumers(t *testing.T) {
-	keys := []string{"a", "b", "c"}
-	for trial := range 100 {
-		source := NewStore(revisionKey)
-		replica := NewStore(revisionKey)
-		q := NewDeltaFIFO(revisionKey)
-		q.KnownObjects = replica
-		q.Limiter = fixedBackoff[string](0)
-		q.Coalesce = trial%2 == 0
-
-		var consumers sync.WaitGroup
-		for range 3 {
-			consumers.Go(func() { replicateUnreliably(t, q, replica) })
-		}
-		for _, missed := range keys {
-			var producers sync.WaitGroup
-			for _, key := range keys {
-				producers.Go(func() { writeRandomChanges(source, q, key) })
-			}
-			producers.Wait()
-
-			if rand.IntN(2) == 0 {
-				source.DeleteKey(missed) // a deletion that only the list reveals
-				q.Replace(source.List())
-			}
-		}
-		q.ShutDown()
-		consumers.Wait()
-
-		checkSameElements(t, "replica", replica.List(), source.List())
+func TestInvalidKeyInKnownObjectsPanicsAndChangesNothing(t *testing.T) {
+	q := NewDeltaFIFO(selfKey[float64])
+	q.KnownObjects = fakeKnownObjects[float64, float64]{
+		keys: []float64{1, math.NaN()},
+		get:  func(key float64) (float64, bool) { return key, true },
 	}
+	checkPanics(t, "NaN", q.Resync)
+	checkPanics(t, "NaN", func() { q.Replace([]float64{2}) })
+	checkEqual(t, "Len()", q.Len(), 0)
+}
+
+// Helpers.
+
+type (
+	revisionDeltaFIFO = DeltaFIFO[string, revision]
+	revisionDelta     = Delta[revision]
+	revisionDeltas    = Deltas[revision]
+)
+
+func added(r revision) revisionDelta    { return revisionDelta{Type: Added, Object: r} }
+func updated(r revision) revisionDelta  { return revisionDelta{Type: Updated, Object: r} }
+func deleted(r revision) revisionDelta  { return revisionDelta{Type: Deleted, Object: r} }
+func replaced(r revision) revisionDelta { return revisionDelta{Type: Replaced, Object: r} }
+func resynced(r revision) revisionDelta { return revisionDelta{Type: Sync, Object: r} }
+
+func tombstoned(r revision) revisionDelta {
+	return revisionDelta{Type: Deleted, Object: r, FinalStateUnknown: true}
+}
+
+// fakeKnownObjects implements KnownObjects with a fixed list of keys.
+type fakeKnownObjects[K comparable, V any] struct {
+	keys []K
+	get  func(K) (V, bool)
+}
+
+func (f fakeKnownObjects[K, V]) Keys() []K           { return f.keys }
+func (f fakeKnownObjects[K, V]) Get(key K) (V, bool) { return f.get(key) }
+
+// newDeltaFIFOKnowing returns an empty DeltaFIFO whose KnownObjects are objs,
+// in that order.
+func newDeltaFIFOKnowing(objs ...revision) *revisionDeltaFIFO {
+	store := NewStore(revisionKey)
+	known := fakeKnownObjects[string, revision]{get: store.Get}
+	for _, obj := range objs {
+		store.Add(obj)
+		known.keys = append(known.keys, obj.Key)
+	}
+
+	q := NewDeltaFIFO(revisionKey)
+	q.KnownObjects = known
+	return q
+}
+
+// nextVersion is a Transform whose result shows how often it was applied.
+func nextVersion(r revision) revision {
+	r.Version++
+	return r
 }
 
 // writeRandomChanges changes key's object in source and reports that to q.

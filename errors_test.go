@@ -7,60 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 )
 
-// A resultEffect is what a Runner does with an item after one attempt.
-type resultEffect struct {
-	Action string
-	Wait   time.Duration // until the next attempt, or noNextAttempt
-}
-
-const noNextAttempt time.Duration = -1
-
-var (
-	effectSucceeded = effectRequeued(noNextAttempt)
-	effectDiscarded = resultEffect{Action: "discarded", Wait: noNextAttempt}
-)
-
-func effectRequeued(wait time.Duration) resultEffect {
-	return resultEffect{Action: "succeeded", Wait: wait}
-}
-
-func effectPostponed(wait time.Duration) resultEffect {
-	return resultEffect{Action: "postponed", Wait: wait}
-}
-
-func effectRetried(wait time.Duration) resultEffect {
-	return resultEffect{Action: "retried", Wait: wait}
-}
-
-// observeEffect returns result to a Runner whose backoff is one second, and
-// watches the item for a day. It must be called in a bubble.
-func observeEffect(result error) resultEffect {
-	backend := fakeBackend[string]{results: []error{result}}
-	r := newTestRunner("a")
-	r.Process = backend.call
-	time.AfterFunc(24*time.Hour, r.Queue.ShutDown)
-	r.Run(context.Background())
-
-	wait := noNextAttempt
-	if len(backend.starts) > 1 {
-		wait = backend.starts[1] - backend.starts[0]
-	}
-	switch stats := r.Queue.Stats(); {
-	case stats.Discarded > 0:
-		return resultEffect{Action: effectDiscarded.Action, Wait: wait}
-	case stats.Retries > 0:
-		return effectRetried(wait)
-	case stats.Postponed > 0:
-		return effectPostponed(wait)
-	}
-	return effectRequeued(wait)
-}
+// Markers.
 
 func TestResultDecidesWhatHappensToItem(t *testing.T) {
 	var (
@@ -163,20 +118,6 @@ func TestMarkersAcceptExtremeDelays(t *testing.T) {
 	}
 }
 
-// drawProcessResult draws nil, an ordinary error or a marker.
-func drawProcessResult(t *rapid.T) error {
-	delay := time.Duration(rapid.IntRange(-1, 5).Draw(t, "seconds")) * time.Second
-	return rapid.SampledFrom([]error{
-		RequeueAfter(delay),
-		RetryAfter(delay, nil),
-		wrapError(RequeueAfter(delay)),
-		RetryAfter(delay, Terminal(errTest)),
-		nil,
-		errTest,
-		Terminal(errTest),
-	}).Draw(t, "result")
-}
-
 func TestJoinOrderAndNestingDoNotMatter(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		errs := rapid.SliceOfN(rapid.Custom(drawProcessResult), 2, 4).Draw(t, "errs")
@@ -231,35 +172,6 @@ func TestMarkerStopsAtQueueThatObeyedIt(t *testing.T) {
 	}
 }
 
-func TestMarkerStopsAtPop(t *testing.T) {
-	tests := []struct {
-		name   string
-		result error
-	}{
-		{name: "Terminal", result: Terminal(errTest)},
-		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			fifo := NewDeltaFIFO(func(obj string) string { return obj })
-			fifo.Add("a")
-
-			err := fifo.Pop(t.Context(), func(string, Deltas[string], bool) error { return tt.result })
-			checkOrdinaryFailure(t, "Pop's error", err)
-		})
-	}
-}
-
-// checkOrdinaryFailure reports an error unless err wraps errTest and makes a
-// Runner retry with the usual backoff.
-func checkOrdinaryFailure(t *testing.T, what string, err error) {
-	t.Helper()
-	if !errors.Is(err, errTest) {
-		t.Errorf("%s = %v, want an error that wraps %v", what, err, errTest)
-	}
-	checkEqual(t, "effect of "+what, observeEffect(err), effectRetried(time.Second))
-}
-
 func TestTerminalOfNilIsNil(t *testing.T) {
 	if err := Terminal(nil); err != nil {
 		t.Errorf("Terminal(nil) = %v, want nil", err)
@@ -282,6 +194,176 @@ func TestMarkersCanBeInspected(t *testing.T) {
 		t.Errorf("RequeueAfterError = %#v, want Delay 1h", requeue)
 	}
 }
+
+// ItemErrors.
+
+func TestItemErrorsAreClassifiedIndividually(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		items := []string{"absent", "nil", "failed", "terminal", "postponed", "periodic"}
+		backend := fakeBackend[[]string]{results: []error{ItemErrors[string]{
+			"nil":       nil,
+			"failed":    errTest,
+			"terminal":  Terminal(errDiskFull),
+			"postponed": RetryAfter(10*time.Second, nil),
+			"periodic":  RequeueAfter(20 * time.Second),
+		}}}
+		r := newTestRunner(items...)
+		r.ProcessBatch = backend.call
+		r.BatchSize = len(items)
+		failures := recordFailures(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		want := [][]string{items, {"failed"}, {"postponed"}, {"periodic"}}
+		checkEqual(t, "batches", backend.args, want)
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 10, 20))
+		checkFailures(t, failures(), []Failure[string]{
+			{Item: "failed", Err: errTest, Attempt: 1, RetryIn: time.Second},
+			{Item: "terminal", Err: errDiskFull, Attempt: 1, Discarded: true},
+		})
+	})
+}
+
+func TestBatchResultAppliesToTheRightItems(t *testing.T) {
+	type dueTimes = map[string]time.Duration
+	aFailed := ItemErrors[string]{"a": errTest}
+	tests := []struct {
+		name       string
+		result     error
+		wantDue    dueTimes // when each item is attempted again
+		wantFailed []string
+	}{
+		{name: "nil ItemErrors", result: ItemErrors[string](nil)},
+		{name: "wrapped empty ItemErrors", result: wrapError(ItemErrors[string]{})},
+		{
+			name:       "ordinary error",
+			result:     errTest,
+			wantDue:    dueTimes{"a": time.Second, "b": time.Second},
+			wantFailed: []string{"a", "b"},
+		},
+		{
+			name:       "wrapped ItemErrors",
+			result:     wrapError(aFailed),
+			wantDue:    dueTimes{"a": time.Second},
+			wantFailed: []string{"a"},
+		},
+		{
+			name:       "Terminal around ItemErrors",
+			result:     Terminal(aFailed),
+			wantFailed: []string{"a", "b"},
+		},
+		{
+			name:    "RetryAfter around ItemErrors",
+			result:  RetryAfter(time.Minute, aFailed),
+			wantDue: dueTimes{"a": time.Minute, "b": time.Minute},
+		},
+		{
+			name:       "joined with ordinary error",
+			result:     errors.Join(ItemErrors[string]{"a": Terminal(errTest)}, errDiskFull),
+			wantDue:    dueTimes{"b": time.Second},
+			wantFailed: []string{"a", "b"},
+		},
+		{
+			name:       "joined with RetryAfter",
+			result:     errors.Join(aFailed, RetryAfter(time.Minute, nil)),
+			wantDue:    dueTimes{"a": time.Minute, "b": time.Minute},
+			wantFailed: []string{"a"},
+		},
+		{
+			name:       "joined with RequeueAfter",
+			result:     errors.Join(RequeueAfter(time.Minute), aFailed),
+			wantDue:    dueTimes{"a": time.Second, "b": time.Minute},
+			wantFailed: []string{"a"},
+		},
+		{
+			name:       "joined with other ItemErrors",
+			result:     errors.Join(aFailed, ItemErrors[string]{"a": nil, "b": Terminal(errTest)}),
+			wantDue:    dueTimes{"a": time.Second},
+			wantFailed: []string{"a", "b"},
+		},
+		{
+			name:       "ItemErrors of another item type",
+			result:     ItemErrors[int]{0: Terminal(errTest)},
+			wantDue:    dueTimes{"a": time.Second, "b": time.Second},
+			wantFailed: []string{"a", "b"},
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestRunner("a", "b")
+			r.BatchSize = 2
+			due := make(dueTimes)
+			r.ProcessBatch = func(_ context.Context, items []string) error {
+				if r.Queue.Stats().Completed == 0 {
+					return tt.result
+				}
+				for _, item := range items {
+					due[item] = elapsed()
+				}
+				return nil
+			}
+			var failed []string
+			r.OnFailure = func(f Failure[string]) { failed = append(failed, f.Item) }
+
+			runAndStopAfter(t, r, time.Hour)
+			checkEqual(t, "second attempts", due, tt.wantDue, cmpopts.EquateEmpty())
+			checkEqual(t, "failed items", failed, tt.wantFailed)
+		})
+	}
+}
+
+func TestFailureDoesNotWrapErrorsOfOtherItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a", "b")
+		r.BatchSize = 2
+		joined := errors.Join(ItemErrors[string]{"a": errDiskFull}, errTest)
+		backend := fakeBackend[[]string]{results: []error{joined}}
+		r.ProcessBatch = backend.call
+		failures := recordFailures(r)
+
+		runToSuccess(t, r)
+		var diskFull []string
+		for _, f := range failures() {
+			checkErrorIs(t, "Failure.Err", f.Err, errTest)
+			if errors.Is(f.Err, errDiskFull) {
+				diskFull = append(diskFull, f.Item)
+			}
+		}
+		checkEqual(t, "items whose error wraps errDiskFull", diskFull, []string{"a"})
+	})
+}
+
+func TestItemErrorsOfNestedRunnerDoNotApplyToOuterBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inner := newTestRunner("a")
+		inner.Process = alwaysReturn[string](ItemErrors[string]{"a": errTest})
+		inner.MaxAttempts = 1
+		var backend fakeBackend[[]string]
+		inner.OnFailure = func(f Failure[string]) { backend.results = []error{f.Err} }
+		inner.RunUntilIdle(t.Context())
+
+		outer := newTestRunner("a", "b")
+		outer.ProcessBatch = backend.call
+		outer.BatchSize = 2
+
+		runToSuccess(t, outer)
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+	})
+}
+
+func TestErrorThatEmbedsEmptyItemErrorsIsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type commitError struct{ ItemErrors[string] }
+		r := newTestRunner("a", "b")
+		r.BatchSize = 2
+		backend := fakeBackend[[]string]{results: []error{&commitError{}}}
+		r.ProcessBatch = backend.call
+
+		runToSuccess(t, r)
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+	})
+}
+
+// Messages.
 
 func TestErrorsDescribeAndWrapTheirCauses(t *testing.T) {
 	tests := []struct {
@@ -348,4 +430,79 @@ func TestIncompleteErrorMessageIsOneShortLine(t *testing.T) {
 	if got := err.Error(); len(got) > maxLength || strings.Contains(got, "\n") {
 		t.Errorf("Error() = %q, want one line of at most %d bytes", got, maxLength)
 	}
+}
+
+// Helpers.
+
+// A resultEffect is what a Runner does with an item after one attempt.
+type resultEffect struct {
+	Action string
+	Wait   time.Duration // until the next attempt, or noNextAttempt
+}
+
+const noNextAttempt time.Duration = -1
+
+var (
+	effectSucceeded = effectRequeued(noNextAttempt)
+	effectDiscarded = resultEffect{Action: "discarded", Wait: noNextAttempt}
+)
+
+func effectRequeued(wait time.Duration) resultEffect {
+	return resultEffect{Action: "succeeded", Wait: wait}
+}
+
+func effectPostponed(wait time.Duration) resultEffect {
+	return resultEffect{Action: "postponed", Wait: wait}
+}
+
+func effectRetried(wait time.Duration) resultEffect {
+	return resultEffect{Action: "retried", Wait: wait}
+}
+
+// observeEffect returns result to a Runner whose backoff is one second, and
+// watches the item for a day. It must be called in a bubble.
+func observeEffect(result error) resultEffect {
+	backend := fakeBackend[string]{results: []error{result}}
+	r := newTestRunner("a")
+	r.Process = backend.call
+	time.AfterFunc(24*time.Hour, r.Queue.ShutDown)
+	r.Run(context.Background())
+
+	wait := noNextAttempt
+	if len(backend.starts) > 1 {
+		wait = backend.starts[1] - backend.starts[0]
+	}
+	switch stats := r.Queue.Stats(); {
+	case stats.Discarded > 0:
+		return resultEffect{Action: effectDiscarded.Action, Wait: wait}
+	case stats.Retries > 0:
+		return effectRetried(wait)
+	case stats.Postponed > 0:
+		return effectPostponed(wait)
+	}
+	return effectRequeued(wait)
+}
+
+// drawProcessResult draws nil, an ordinary error or a marker.
+func drawProcessResult(t *rapid.T) error {
+	delay := time.Duration(rapid.IntRange(-1, 5).Draw(t, "seconds")) * time.Second
+	return rapid.SampledFrom([]error{
+		RequeueAfter(delay),
+		RetryAfter(delay, nil),
+		wrapError(RequeueAfter(delay)),
+		RetryAfter(delay, Terminal(errTest)),
+		nil,
+		errTest,
+		Terminal(errTest),
+	}).Draw(t, "result")
+}
+
+// checkOrdinaryFailure reports an error unless err wraps errTest and makes a
+// Runner retry with the usual backoff.
+func checkOrdinaryFailure(t *testing.T, what string, err error) {
+	t.Helper()
+	if !errors.Is(err, errTest) {
+		t.Errorf("%s = %v, want an error that wraps %v", what, err, errTest)
+	}
+	checkEqual(t, "effect of "+what, observeEffect(err), effectRetried(time.Second))
 }

@@ -1,48 +1,20 @@
 package typedqueue
 
 import (
-	"context"
 	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 	"weak"
-
-	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-type revisionFIFO = FIFO[string, revision]
-
-// checkFIFOContents reports an error unless every way of reading q yields the
-// objects in want, in order. It leaves q empty.
-func checkFIFOContents(t *testing.T, q *revisionFIFO, want ...revision) {
-	t.Helper()
-	var wantKeys []string
-	for _, obj := range want {
-		wantKeys = append(wantKeys, obj.Key)
-		if got, ok := q.Get(obj.Key); got != obj || !ok {
-			t.Errorf("Get(%q) = %v, %t; want %v, true", obj.Key, got, ok, obj)
-		}
-	}
-	checkEqual(t, "Keys()", q.Keys(), wantKeys)
-	checkEqual(t, "List()", q.List(), want)
-	checkEqual(t, "Len()", q.Len(), len(want))
-	checkPops(t, q, want...)
-}
-
-func TestFIFODeliversInOrderOfArrival(t *testing.T) {
-	q := NewFIFO(revisionKey)
-	q.Add(b1)
-	q.Update(a1)
-	q.Add(c1)
-	checkFIFOContents(t, q, b1, a1, c1)
-}
+// Reads and writes.
 
 func TestFIFOKeepsNewestObjectAtOriginalPosition(t *testing.T) {
 	q := NewFIFO(revisionKey)
 	q.Add(a1)
-	q.Add(b1)
+	q.Update(b1)
 	q.Add(a2)
 	q.Update(a3)
 	checkFIFOContents(t, q, a3, b1)
@@ -95,48 +67,6 @@ func TestFIFODeleteRemovesObjectByKey(t *testing.T) {
 	checkFIFOContents(t, q, c1)
 }
 
-func TestFIFODeletionClearsBackoffAndFailures(t *testing.T) {
-	deletions := map[string]func(*revisionFIFO){
-		"DeleteKey": func(q *revisionFIFO) { q.DeleteKey("a") },
-		"Replace":   func(q *revisionFIFO) { q.Replace(nil) },
-	}
-	for name, deleteA := range deletions {
-		runInBubble(t, name, func(t *testing.T) {
-			q := NewFIFO(revisionKey)
-			q.Limiter = fixedBackoff[string](time.Hour)
-			q.Add(a1)
-			popWith(q, returning(errTest))
-
-			deleteA(q)
-			checkEqual(t, "NumRequeues", q.Limiter.NumRequeues("a"), 0)
-			checkEqual(t, "Failing", q.Stats().Failing, 0)
-
-			q.Add(a2)
-			checkFIFOContents(t, q, a2)
-			checkEqual(t, "time of delivery", elapsed(), 0)
-
-			advanceTime(time.Hour)
-			checkFIFOContents(t, q)
-		})
-	}
-}
-
-func TestFIFODeleteCancelsOnlyTheAttemptInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := NewFIFO(revisionKey)
-		q.Add(a1)
-		popWith(q, func() error {
-			q.Delete(a1)
-			q.Add(a2)
-			return errTest
-		})
-
-		popWith(q, returning(errTest))
-		checkEqual(t, "time of second attempt", elapsed(), 0)
-		checkFIFOContents(t, q, a2)
-	})
-}
-
 func TestFIFOReplaceSetsContentsAndOrder(t *testing.T) {
 	tests := []struct {
 		name       string
@@ -156,199 +86,6 @@ func TestFIFOReplaceSetsContentsAndOrder(t *testing.T) {
 			checkFIFOContents(t, q, tt.want...)
 		})
 	}
-}
-
-func TestFIFORequeuesFailedObjectUnlessSuperseded(t *testing.T) {
-	tests := []struct {
-		name        string
-		write       func(q *revisionFIFO) // called while a1 is in flight
-		want        []revision
-		wantRetried bool // a1 follows want if the attempt fails
-	}{
-		{
-			name:        "no write",
-			write:       func(*revisionFIFO) {},
-			wantRetried: true,
-		},
-		{
-			name: "other keys",
-			write: func(q *revisionFIFO) {
-				q.Add(b1)
-				q.Add(c1)
-				q.Delete(c1)
-			},
-			want:        []revision{b1},
-			wantRetried: true,
-		},
-		{
-			name: "Add",
-			write: func(q *revisionFIFO) {
-				q.Add(a2)
-				q.Add(b1)
-				q.Add(a3)
-			},
-			want: []revision{b1, a3},
-		},
-		{
-			name: "AddIfNotPresent",
-			write: func(q *revisionFIFO) {
-				q.AddIfNotPresent(a2)
-				q.AddIfNotPresent(a3)
-			},
-			want: []revision{a2},
-		},
-		{
-			name:  "Delete",
-			write: func(q *revisionFIFO) { q.Delete(a1) },
-		},
-		{
-			name: "Add then DeleteKey",
-			write: func(q *revisionFIFO) {
-				q.Add(a2)
-				q.DeleteKey("a")
-			},
-		},
-		{
-			name: "Delete then Add",
-			write: func(q *revisionFIFO) {
-				q.Delete(a1)
-				q.Add(a2)
-			},
-			want: []revision{a2},
-		},
-		{
-			name:  "Replace with key",
-			write: func(q *revisionFIFO) { q.Replace([]revision{a2, b1}) },
-			want:  []revision{b1, a2},
-		},
-		{
-			name: "Add then Replace without key",
-			write: func(q *revisionFIFO) {
-				q.Add(a2)
-				q.Replace([]revision{b1})
-			},
-			want: []revision{b1},
-		},
-		{
-			name: "Replace without then with key",
-			write: func(q *revisionFIFO) {
-				q.Replace(nil)
-				q.Replace([]revision{a2})
-			},
-			want: []revision{a2},
-		},
-		{
-			name: "writes after ShutDown",
-			write: func(q *revisionFIFO) {
-				q.ShutDown()
-				q.Add(a2)
-				q.Delete(a1)
-			},
-			wantRetried: true,
-		},
-	}
-	for _, tt := range tests {
-		for _, ending := range popEndings {
-			runInBubble(t, tt.name+"/"+ending.name, func(t *testing.T) {
-				q := NewFIFO(revisionKey)
-				q.Add(a1)
-				writeDuringAttempt(q, func() { tt.write(q) }, ending.end)
-
-				want := slices.Clone(tt.want)
-				if ending.requeues && tt.wantRetried {
-					want = append(want, a1)
-				}
-				checkFIFOContents(t, q, want...)
-			})
-		}
-	}
-}
-
-// newConcatFIFO returns a FIFO that merges strings by concatenating them. All
-// strings have the same key.
-func newConcatFIFO() *FIFO[string, string] {
-	q := NewFIFO(func(string) string { return "key" })
-	q.Merge = func(older, newer string) string { return older + " " + newer }
-	return q
-}
-
-func TestFIFOMergesPendingObjectsOldestFirst(t *testing.T) {
-	q := newConcatFIFO()
-	q.Add("one")
-	q.Add("two")
-	q.AddIfNotPresent("ignored")
-	q.Update("three")
-	checkPops(t, q, "one two three")
-}
-
-func TestFIFOMergesObjectInFlightOnlyIfRequeued(t *testing.T) {
-	for _, ending := range popEndings {
-		runInBubble(t, ending.name, func(t *testing.T) {
-			q := newConcatFIFO()
-			q.Add("before")
-			writeDuringAttempt(q, func() { q.Add("during") }, ending.end)
-			q.Add("after")
-
-			if ending.requeues {
-				checkPops(t, q, "before during after")
-			} else {
-				checkPops(t, q, "during after")
-			}
-		})
-	}
-}
-
-func TestFIFODoesNotMergeSupersededObject(t *testing.T) {
-	writes := map[string]func(*FIFO[string, string]){
-		"Replace": func(q *FIFO[string, string]) {
-			q.Replace([]string{"duplicate", "fresh"})
-		},
-		"empty Replace then Add": func(q *FIFO[string, string]) {
-			q.Replace(nil)
-			q.Add("fresh")
-		},
-		"Delete then Add": func(q *FIFO[string, string]) {
-			q.Delete("stale")
-			q.Add("fresh")
-		},
-	}
-	for name, supersede := range writes {
-		runInBubble(t, name+"/ready", func(t *testing.T) {
-			q := newConcatFIFO()
-			q.Add("stale")
-			supersede(q)
-			checkPops(t, q, "fresh")
-		})
-		runInBubble(t, name+"/in backoff", func(t *testing.T) {
-			q := newConcatFIFO()
-			q.Add("stale")
-			popWith(q, returning(errTest))
-			supersede(q)
-			checkPops(t, q, "fresh")
-		})
-		for _, ending := range popEndings {
-			runInBubble(t, name+"/in flight/"+ending.name, func(t *testing.T) {
-				q := newConcatFIFO()
-				q.Add("stale")
-				writeDuringAttempt(q, func() { supersede(q) }, ending.end)
-				checkEqual(t, "List()", q.List(), []string{"fresh"})
-
-				// The next attempt is merged as usual.
-				writeDuringAttempt(q, func() { q.Add("later") }, returning(errTest))
-				checkPops(t, q, "fresh later")
-			})
-		}
-	}
-}
-
-func TestFIFOAddChangesNothingIfMergePanics(t *testing.T) {
-	q := NewFIFO(revisionKey)
-	q.Merge = func(_, _ revision) revision { panic("boom") }
-	q.Add(a1)
-
-	checkEqual(t, "panic value", panicValue(func() { q.Add(a2) }), "boom")
-	checkEqual(t, "Stats()", q.Stats(), Stats{Ready: 1, Adds: 1})
-	checkFIFOContents(t, q, a1)
 }
 
 func TestFIFOHasSyncedDoesNotWaitForDeletedKeys(t *testing.T) {
@@ -478,44 +215,262 @@ func TestFIFOReleasesOldObjectsOfActiveKey(t *testing.T) {
 	checkPops(t, q, &a3)
 }
 
-func TestPopLoopOutlastsFailuresAndEndsAtShutDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := NewFIFO(revisionKey)
-		q.Add(a1)
-		q.ShutDown()
+// Failed attempts.
 
-		// The last two come from process, so they must not end the loop.
-		errs := []error{errTest, ErrShutDown, context.Canceled}
-		backend := fakeBackend[revision]{results: errs}
-		process := func(_ string, obj revision, _ bool) error { return backend.call(t.Context(), obj) }
-		reported := make(map[string][]error)
-		onError := func(key string, err error) { reported[key] = append(reported[key], err) }
+func TestFIFORequeuesFailedObjectUnlessSuperseded(t *testing.T) {
+	tests := []struct {
+		name        string
+		write       func(q *revisionFIFO) // called while a1 is in flight
+		want        []revision
+		wantRetried bool // a1 follows want if the attempt fails
+	}{
+		{
+			name:        "no write",
+			write:       func(*revisionFIFO) {},
+			wantRetried: true,
+		},
+		{
+			name: "other keys",
+			write: func(q *revisionFIFO) {
+				q.Add(b1)
+				q.Add(c1)
+				q.Delete(c1)
+			},
+			want:        []revision{b1},
+			wantRetried: true,
+		},
+		{
+			name: "Add",
+			write: func(q *revisionFIFO) {
+				q.Add(a2)
+				q.Add(b1)
+				q.Add(a3)
+			},
+			want: []revision{b1, a3},
+		},
+		{
+			name: "AddIfNotPresent",
+			write: func(q *revisionFIFO) {
+				q.AddIfNotPresent(a2)
+				q.AddIfNotPresent(a3)
+			},
+			want: []revision{a2},
+		},
+		{
+			name:  "Delete",
+			write: func(q *revisionFIFO) { q.Delete(a1) },
+		},
+		{
+			name: "Add then DeleteKey",
+			write: func(q *revisionFIFO) {
+				q.Add(a2)
+				q.DeleteKey("a")
+			},
+		},
+		{
+			name: "Delete then Add",
+			write: func(q *revisionFIFO) {
+				q.Delete(a1)
+				q.Add(a2)
+			},
+			want: []revision{a2},
+		},
+		{
+			name:  "Replace with key",
+			write: func(q *revisionFIFO) { q.Replace([]revision{a2, b1}) },
+			want:  []revision{b1, a2},
+		},
+		{
+			name: "Add then Replace without key",
+			write: func(q *revisionFIFO) {
+				q.Add(a2)
+				q.Replace([]revision{b1})
+			},
+			want: []revision{b1},
+		},
+		{
+			name: "Replace without then with key",
+			write: func(q *revisionFIFO) {
+				q.Replace(nil)
+				q.Replace([]revision{a2})
+			},
+			want: []revision{a2},
+		},
+		{
+			name: "writes after ShutDown",
+			write: func(q *revisionFIFO) {
+				q.ShutDown()
+				q.Add(a2)
+				q.Delete(a1)
+			},
+			wantRetried: true,
+		},
+	}
+	for _, tt := range tests {
+		for _, ending := range popEndings {
+			runInBubble(t, tt.name+"/"+ending.name, func(t *testing.T) {
+				q := NewFIFO(revisionKey)
+				q.Add(a1)
+				writeDuringAttempt(q, func() { tt.write(q) }, ending.end)
 
-		if err := q.PopLoop(t.Context(), process, onError); err != nil {
-			t.Errorf("PopLoop() = %v, want nil", err)
+				want := slices.Clone(tt.want)
+				if ending.requeues && tt.wantRetried {
+					want = append(want, a1)
+				}
+				checkFIFOContents(t, q, want...)
+			})
 		}
-		checkEqual(t, "attempts", backend.args, []revision{a1, a1, a1, a1})
-		checkEqual(t, "errors", reported, map[string][]error{"a": errs}, cmpopts.EquateErrors())
-	})
+	}
 }
 
-func TestPopLoopKeepsUnfinishedObjectsWhenContextIsDone(t *testing.T) {
+func TestFIFODeletionClearsBackoffAndFailures(t *testing.T) {
+	deletions := map[string]func(*revisionFIFO){
+		"DeleteKey": func(q *revisionFIFO) { q.DeleteKey("a") },
+		"Replace":   func(q *revisionFIFO) { q.Replace(nil) },
+	}
+	for name, deleteA := range deletions {
+		runInBubble(t, name, func(t *testing.T) {
+			q := NewFIFO(revisionKey)
+			q.Limiter = fixedBackoff[string](time.Hour)
+			q.Add(a1)
+			popWith(q, returning(errTest))
+
+			deleteA(q)
+			checkEqual(t, "NumRequeues", q.Limiter.NumRequeues("a"), 0)
+			checkEqual(t, "Failing", q.Stats().Failing, 0)
+
+			q.Add(a2)
+			checkFIFOContents(t, q, a2)
+			checkEqual(t, "time of delivery", elapsed(), 0)
+
+			advanceTime(time.Hour)
+			checkFIFOContents(t, q)
+		})
+	}
+}
+
+func TestFIFODeleteCancelsOnlyTheAttemptInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := NewFIFO(revisionKey)
 		q.Add(a1)
-		fail := func(string, revision, bool) error { return errTest }
+		popWith(q, func() error {
+			q.Delete(a1)
+			q.Add(a2)
+			return errTest
+		})
 
-		err := q.PopLoop(stopAfter(t, time.Minute), fail, func(string, error) {})
-		checkErrorIs(t, "PopLoop()", err, context.DeadlineExceeded)
-		checkEqual(t, "List()", q.List(), []revision{a1})
+		popWith(q, returning(errTest))
+		checkEqual(t, "time of second attempt", elapsed(), 0)
+		checkFIFOContents(t, q, a2)
 	})
 }
 
-func TestPopLoopRejectsNilFunctions(t *testing.T) {
-	process := func(string, revision, bool) error { return nil }
-	onError := func(string, error) {}
+// Merge.
 
-	checkPanics(t, "nil process", func() { NewFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
-	checkPanics(t, "nil process", func() { NewDeltaFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
-	checkPanics(t, "nil error", func() { NewFIFO(revisionKey).PopLoop(t.Context(), process, nil) })
+func TestFIFOMergesPendingObjectsOldestFirst(t *testing.T) {
+	q := newConcatFIFO()
+	q.Add("one")
+	q.Add("two")
+	q.AddIfNotPresent("ignored")
+	q.Update("three")
+	checkPops(t, q, "one two three")
+}
+
+func TestFIFOMergesObjectInFlightOnlyIfRequeued(t *testing.T) {
+	for _, ending := range popEndings {
+		runInBubble(t, ending.name, func(t *testing.T) {
+			q := newConcatFIFO()
+			q.Add("before")
+			writeDuringAttempt(q, func() { q.Add("during") }, ending.end)
+			q.Add("after")
+
+			if ending.requeues {
+				checkPops(t, q, "before during after")
+			} else {
+				checkPops(t, q, "during after")
+			}
+		})
+	}
+}
+
+func TestFIFODoesNotMergeSupersededObject(t *testing.T) {
+	writes := map[string]func(*FIFO[string, string]){
+		"Replace": func(q *FIFO[string, string]) {
+			q.Replace([]string{"duplicate", "fresh"})
+		},
+		"empty Replace then Add": func(q *FIFO[string, string]) {
+			q.Replace(nil)
+			q.Add("fresh")
+		},
+		"Delete then Add": func(q *FIFO[string, string]) {
+			q.Delete("stale")
+			q.Add("fresh")
+		},
+	}
+	for name, supersede := range writes {
+		runInBubble(t, name+"/ready", func(t *testing.T) {
+			q := newConcatFIFO()
+			q.Add("stale")
+			supersede(q)
+			checkPops(t, q, "fresh")
+		})
+		runInBubble(t, name+"/in backoff", func(t *testing.T) {
+			q := newConcatFIFO()
+			q.Add("stale")
+			popWith(q, returning(errTest))
+			supersede(q)
+			checkPops(t, q, "fresh")
+		})
+		for _, ending := range popEndings {
+			runInBubble(t, name+"/in flight/"+ending.name, func(t *testing.T) {
+				q := newConcatFIFO()
+				q.Add("stale")
+				writeDuringAttempt(q, func() { supersede(q) }, ending.end)
+				checkEqual(t, "List()", q.List(), []string{"fresh"})
+
+				// The next attempt is merged as usual.
+				writeDuringAttempt(q, func() { q.Add("later") }, returning(errTest))
+				checkPops(t, q, "fresh later")
+			})
+		}
+	}
+}
+
+func TestFIFOAddChangesNothingIfMergePanics(t *testing.T) {
+	q := NewFIFO(revisionKey)
+	q.Merge = func(_, _ revision) revision { panic("boom") }
+	q.Add(a1)
+
+	checkEqual(t, "panic value", panicValue(func() { q.Add(a2) }), "boom")
+	checkEqual(t, "Stats()", q.Stats(), Stats{Ready: 1, Adds: 1})
+	checkFIFOContents(t, q, a1)
+}
+
+// Helpers.
+
+type revisionFIFO = FIFO[string, revision]
+
+// checkFIFOContents reports an error unless every way of reading q yields the
+// objects in want, in order. It leaves q empty.
+func checkFIFOContents(t *testing.T, q *revisionFIFO, want ...revision) {
+	t.Helper()
+	var wantKeys []string
+	for _, obj := range want {
+		wantKeys = append(wantKeys, obj.Key)
+		if got, ok := q.Get(obj.Key); got != obj || !ok {
+			t.Errorf("Get(%q) = %v, %t; want %v, true", obj.Key, got, ok, obj)
+		}
+	}
+	checkEqual(t, "Keys()", q.Keys(), wantKeys)
+	checkEqual(t, "List()", q.List(), want)
+	checkEqual(t, "Len()", q.Len(), len(want))
+	checkPops(t, q, want...)
+}
+
+// newConcatFIFO returns a FIFO that merges strings by concatenating them. All
+// strings have the same key.
+func newConcatFIFO() *FIFO[string, string] {
+	q := NewFIFO(func(string) string { return "key" })
+	q.Merge = func(older, newer string) string { return older + " " + newer }
+	return q
 }

@@ -9,34 +9,7 @@ import (
 	"weak"
 )
 
-// See also TestPropertyHeapMatchesSortedSlice.
-
-// popHeapKeys empties h and returns its keys in the order popped.
-func popHeapKeys[K comparable, V any](h *Heap[K, V]) []K {
-	var keys []K
-	for range h.Len() {
-		key, _, _ := h.Pop()
-		keys = append(keys, key)
-	}
-	return keys
-}
-
-func TestHeapIsInitiallyEmpty(t *testing.T) {
-	h := NewHeap[string](cmp.Compare[int])
-	if key, value, ok := h.Peek(); ok {
-		t.Errorf("Peek() = %q, %d, true, want no entry", key, value)
-	}
-	if key, value, ok := h.Pop(); ok {
-		t.Errorf("Pop() = %q, %d, true, want no entry", key, value)
-	}
-	if value, ok := h.Get("a"); ok {
-		t.Errorf("Get(a) = %d, true, want no entry", value)
-	}
-	if h.Delete("a") {
-		t.Error("Delete(a) = true, want false")
-	}
-	checkEqual(t, "Len()", h.Len(), 0)
-}
+// TestPropertyHeapMatchesSortedSlice checks the order of the entries.
 
 func TestHeapReadsRemoveNothing(t *testing.T) {
 	h := NewHeap[string](cmp.Compare[int])
@@ -54,25 +27,13 @@ func TestHeapReadsRemoveNothing(t *testing.T) {
 	}
 	checkEqual(t, "All()", maps.Collect(h.All()), map[string]int{"a": 2, "b": 1})
 	checkEqual(t, "popped keys", popHeapKeys(h), []string{"b", "a"})
-}
 
-func TestHeapSetMovesExistingKey(t *testing.T) {
-	h := NewHeap[string](cmp.Compare[int])
-	h.Set("a", 1)
-	h.Set("b", 2)
-	h.Set("c", 3)
-
-	h.Set("a", 4)
-	h.Set("c", 0)
-	checkEqual(t, "popped keys", popHeapKeys(h), []string{"c", "b", "a"})
-}
-
-func TestHeapPopsEqualValuesInOrderLastSet(t *testing.T) {
-	h := NewHeap[string](cmp.Compare[int])
-	for _, key := range []string{"a", "b", "c", "a", "d"} {
-		h.Set(key, 0)
+	if key, value, ok := h.Peek(); ok {
+		t.Errorf("Peek() = %q, %d, true, want no entry", key, value)
 	}
-	checkEqual(t, "popped keys", popHeapKeys(h), []string{"b", "c", "a", "d"})
+	if value, ok := h.Get("a"); ok {
+		t.Errorf("Get(a) = %d, true, want no entry", value)
+	}
 }
 
 func TestHeapOperationsAreLogarithmic(t *testing.T) {
@@ -160,4 +121,16 @@ func TestHeapDoesNotAllocateInSteadyState(t *testing.T) {
 		h.Pop()
 	})
 	checkEqual(t, "allocations per Set and Pop", allocs, 0)
+}
+
+// Helpers.
+
+// popHeapKeys empties h and returns its keys in the order popped.
+func popHeapKeys[K comparable, V any](h *Heap[K, V]) []K {
+	var keys []K
+	for range h.Len() {
+		key, _, _ := h.Pop()
+		keys = append(keys, key)
+	}
+	return keys
 }

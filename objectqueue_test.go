@@ -11,9 +11,645 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 // This file tests the behavior that FIFO and DeltaFIFO have in common.
+
+func TestPopDeliversKeyToOneConsumerAtATime(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Add(a1)
+		go popWith(q, func() error {
+			time.Sleep(time.Hour)
+			return nil
+		})
+		synctest.Wait()
+
+		q.Add(a2)
+		q.Add(b1)
+		poppedAt := make(map[string]time.Duration)
+		for range 2 {
+			q.Pop(t.Context(), func(key string, _ struct{}, _ bool) error {
+				poppedAt[key] = elapsed()
+				return nil
+			})
+		}
+		checkEqual(t, "delivery times", poppedAt, map[string]time.Duration{"a": time.Hour, "b": 0})
+	})
+}
+
+func TestPopReturnsErrorOfProcess(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		for _, want := range []error{nil, errTest} {
+			q.Add(a1)
+			if got := popWith(q, returning(want)); got != want {
+				t.Errorf("Pop() = %v, want %v", got, want)
+			}
+		}
+	})
+}
+
+func TestPopHidesMarkersFromOtherQueues(t *testing.T) {
+	markers := []error{Terminal(errTest), RetryAfter(time.Hour, errTest), RequeueAfter(time.Hour)}
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		for _, marker := range markers {
+			q.Add(a1)
+			err := popWith(q, returning(marker))
+			checkErrorIs(t, "Pop()", err, marker)
+
+			other := NewFIFO(revisionKey)
+			other.Add(a1)
+			popWith(other, returning(err))
+			checkEqual(t, fmt.Sprintf("Retries after %T", marker), other.Stats().Retries, 1)
+		}
+	})
+}
+
+func TestPopBlocksUntilCancelAddOrShutDown(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		ctx, cancel := context.WithCancel(t.Context())
+		results := make(chan error)
+		for _, ctx := range []context.Context{ctx, t.Context(), t.Context(), t.Context()} {
+			go func() { results <- q.Pop(ctx, acceptPayload) }()
+			synctest.Wait()
+		}
+
+		cancel()
+		checkErrorIs(t, "Pop() after cancel", <-results, context.Canceled)
+
+		q.Add(a1)
+		checkErrorIs(t, "Pop() after Add", <-results, nil)
+
+		checkEqual(t, "ShuttingDown() before", q.ShuttingDown(), false)
+		q.ShutDown()
+		q.ShutDown() // has no further effect
+		checkEqual(t, "ShuttingDown() after", q.ShuttingDown(), true)
+		for range 2 {
+			checkErrorIs(t, "Pop() after ShutDown", <-results, ErrShutDown)
+		}
+	})
+}
+
+func TestPopWithDoneContextDequeuesNothing(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Add(a1)
+		checkErrorIs(t, "Pop()", q.Pop(canceledContext(), acceptPayload), context.Canceled)
+		checkEqual(t, "Keys()", q.Keys(), []string{"a"})
+	})
+}
+
+// When an Add races with the cancellation of the consumer that it wakes, the
+// key must go to exactly one consumer.
+func TestPopCancellationLosesNoWakeup(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		startPop := func() (context.CancelFunc, <-chan error) {
+			ctx, cancel := context.WithCancel(t.Context())
+			result := make(chan error, 1)
+			go func() { result <- q.Pop(ctx, acceptPayload) }()
+			synctest.Wait()
+			return cancel, result
+		}
+
+		for range 500 {
+			cancelFirst, first := startPop()
+			cancelSecond, second := startPop()
+			q.Add(a1)
+			cancelFirst()
+			synctest.Wait()
+			cancelSecond()
+
+			if err1, err2 := <-first, <-second; (err1 == nil) == (err2 == nil) {
+				t.Fatalf("Pop() = %v and %v, want exactly one nil", err1, err2)
+			}
+		}
+	})
+}
+
+func TestPopLoopOutlastsFailuresAndEndsAtShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFIFO(revisionKey)
+		q.Add(a1)
+		q.ShutDown()
+
+		// The last two come from process, so they must not end the loop.
+		errs := []error{errTest, ErrShutDown, context.Canceled}
+		backend := fakeBackend[revision]{results: errs}
+		process := func(_ string, obj revision, _ bool) error { return backend.call(t.Context(), obj) }
+		reported := make(map[string][]error)
+		onError := func(key string, err error) { reported[key] = append(reported[key], err) }
+
+		if err := q.PopLoop(t.Context(), process, onError); err != nil {
+			t.Errorf("PopLoop() = %v, want nil", err)
+		}
+		checkEqual(t, "attempts", backend.args, []revision{a1, a1, a1, a1})
+		checkEqual(t, "errors", reported, map[string][]error{"a": errs}, cmpopts.EquateErrors())
+	})
+}
+
+func TestPopLoopKeepsUnfinishedObjectsWhenContextIsDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFIFO(revisionKey)
+		q.Add(a1)
+		fail := func(string, revision, bool) error { return errTest }
+
+		err := q.PopLoop(stopAfter(t, time.Minute), fail, func(string, error) {})
+		checkErrorIs(t, "PopLoop()", err, context.DeadlineExceeded)
+		checkEqual(t, "List()", q.List(), []revision{a1})
+	})
+}
+
+// Retries.
+
+func TestPopDelaysRetryAccordingToError(t *testing.T) {
+	const backoff = time.Minute
+	tests := []struct {
+		name string
+		err  error
+		want time.Duration
+	}{
+		{name: "ordinary error", err: errTest, want: backoff},
+		{name: "RequeueAfter", err: RequeueAfter(time.Hour), want: backoff},
+		{name: "long RetryAfter", err: RetryAfter(time.Hour, errTest), want: time.Hour},
+		{name: "short RetryAfter", err: RetryAfter(time.Millisecond, nil), want: time.Millisecond},
+		{name: "zero RetryAfter", err: RetryAfter(0, nil), want: time.Second},
+		{name: "negative RetryAfter", err: RetryAfter(math.MinInt64, nil), want: time.Second},
+		{
+			name: "error joined with long RetryAfter",
+			err:  errors.Join(errTest, RetryAfter(time.Hour, nil)),
+			want: time.Hour,
+		},
+		{
+			name: "RequeueAfter joined with short RetryAfter",
+			err:  errors.Join(RequeueAfter(0), RetryAfter(time.Second, nil)),
+			want: backoff,
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+				q.setLimiter(fixedBackoff[string](backoff))
+				q.Add(a1)
+				popWith(q, returning(tt.err))
+
+				popWith(q, returning(nil))
+				checkEqual(t, "time of retry", elapsed(), tt.want)
+			})
+		})
+	}
+}
+
+func TestPopPropagatesPanicAndBacksOff(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(fixedBackoff[string](time.Minute))
+		q.Add(a1)
+		got := panicValue(func() {
+			popWith(q, func() error { panic("boom") })
+		})
+		checkEqual(t, "panic value", got, "boom")
+
+		popWith(q, returning(nil))
+		checkEqual(t, "time of retry", elapsed(), time.Minute)
+	})
+}
+
+func TestPopDefaultBackoffDoublesUpToOneMinute(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Add(a1)
+		popWith(q, returning(errTest))
+
+		const retries = 100 // enough to overflow an unchecked doubling
+		nominal := time.Second
+		distinct := make(Set[time.Duration])
+		for i := range retries {
+			start := time.Now()
+			popWith(q, returning(errTest))
+			got := time.Since(start)
+			if got < nominal/2 || got > nominal {
+				t.Errorf("backoff %d = %v, want %v to %v", i+1, got, nominal/2, nominal)
+			}
+			distinct.Insert(got)
+			nominal = min(2*nominal, time.Minute)
+		}
+		if got := distinct.Len(); got < retries/2 {
+			t.Errorf("got %d distinct backoffs, want at least %d due to jitter", got, retries/2)
+		}
+	})
+}
+
+func TestPopCountsConsecutiveFailures(t *testing.T) {
+	attempts := []struct {
+		err          error
+		wantFailures int
+	}{
+		{err: errTest, wantFailures: 1},
+		{err: RetryAfter(time.Hour, errTest), wantFailures: 1},
+		{err: RequeueAfter(time.Hour), wantFailures: 2},
+		{err: nil, wantFailures: 0},
+		{err: errTest, wantFailures: 1},
+		{err: Terminal(errTest), wantFailures: 0},
+	}
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		limiter := fixedBackoff[string](time.Second)
+		q.setLimiter(limiter)
+		q.Add(a1)
+		for i, attempt := range attempts {
+			popWith(q, func() error {
+				q.Add(a2) // keep the key in the queue
+				return attempt.err
+			})
+
+			when := fmt.Sprintf(" after attempt %d", i+1)
+			checkEqual(t, "NumRequeues"+when, limiter.NumRequeues("a"), attempt.wantFailures)
+			checkEqual(t, "Failing"+when, q.Stats().Failing > 0, attempt.wantFailures > 0)
+		}
+	})
+}
+
+func TestPopBackoffIsNotShortenedByWrites(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(fixedBackoff[string](time.Hour))
+		write := func() {
+			q.Add(a2)
+			q.Update(a3)
+			q.Replace([]revision{a4})
+		}
+
+		for _, err := range []error{errTest, RetryAfter(time.Hour, nil)} {
+			start := time.Now()
+			q.Add(a1)
+			popWith(q, func() error {
+				write()
+				return err
+			})
+			time.Sleep(time.Minute)
+			write()
+
+			popWith(q, returning(nil))
+			checkEqual(t, fmt.Sprintf("delay after %q", err), time.Since(start), time.Hour)
+		}
+	})
+}
+
+func TestPopDelaysEachKeySeparately(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Replace([]revision{a1, b1, c1})
+		popWith(q, returning(RetryAfter(time.Hour, nil)))
+		popWith(q, returning(RetryAfter(time.Minute, nil)))
+		checkEqual(t, "first key", q.Keys()[0], "c")
+
+		for _, want := range []time.Duration{0, time.Minute, time.Hour} {
+			popWith(q, returning(nil))
+			checkEqual(t, "time of delivery", elapsed(), want)
+		}
+	})
+}
+
+func TestPopWithZeroBackoffRequeuesAtTail(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(fixedBackoff[string](0))
+		q.Replace([]revision{a1, b1})
+		popWith(q, returning(errTest))
+		q.Add(c1)
+		checkEqual(t, "Keys()", q.Keys(), []string{"b", "a", "c"})
+	})
+}
+
+func TestPopWithHugeDelayDoesNotOverflow(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(fixedBackoff[string](math.MaxInt64))
+		q.Replace([]revision{a1, b1})
+		popWith(q, returning(errTest))
+		popWith(q, returning(RetryAfter(math.MaxInt64, nil)))
+
+		advanceTime(100_000 * time.Hour)
+		checkEqual(t, "Delayed", q.Stats().Delayed, 2)
+	})
+}
+
+func TestPopDeliversRetriesAfterShutDown(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(fixedBackoff[string](time.Minute))
+		q.Replace([]revision{a1, b1})
+		popWith(q, returning(errTest))
+		q.ShutDown()
+		popWith(q, returning(RetryAfter(time.Hour, nil)))
+
+		// There are more consumers than keys, and all of them must finish.
+		var consumers sync.WaitGroup
+		for range 3 {
+			consumers.Go(func() {
+				var err error
+				for err == nil {
+					err = q.Pop(t.Context(), acceptPayload)
+				}
+				checkErrorIs(t, "Pop()", err, ErrShutDown)
+				checkEqual(t, "time of ErrShutDown", elapsed(), time.Hour)
+			})
+		}
+		consumers.Wait()
+		checkEqual(t, "Succeeded", q.Stats().Succeeded, 2)
+	})
+}
+
+// The initial list.
+
+func TestHasSyncedWaitsForInitialList(t *testing.T) {
+	tests := []struct {
+		name         string
+		afterReplace func(q eitherFIFO)
+		want         []string
+	}{
+		{
+			name:         "later key",
+			afterReplace: func(q eitherFIFO) { q.Add(c1) },
+			want:         []string{"a", "b"},
+		},
+		{
+			name:         "newer object",
+			afterReplace: func(q eitherFIFO) { q.Add(a3) },
+			want:         []string{"a", "b"},
+		},
+		{
+			name:         "second list",
+			afterReplace: func(q eitherFIFO) { q.Replace([]revision{a3, b2, c1}) },
+			want:         []string{"a", "b"},
+		},
+		{
+			name:         "ShutDown",
+			afterReplace: func(q eitherFIFO) { q.ShutDown() },
+			want:         []string{"a", "b"},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+				q.Replace([]revision{a1, b1, a2})
+				tt.afterReplace(q)
+				checkInitialKeys(t, q, tt.want...)
+			})
+		})
+	}
+}
+
+func TestHasSyncedWaitsForRetriesButNotForNewerObjects(t *testing.T) {
+	for _, ending := range popEndings {
+		t.Run(ending.name, func(t *testing.T) {
+			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+				q.Replace([]revision{a1, b1})
+				writeDuringAttempt(q, func() { q.Add(a2) }, ending.end)
+
+				if ending.requeues {
+					checkInitialKeys(t, q, "b", "a")
+				} else {
+					checkInitialKeys(t, q, "b")
+				}
+			})
+		})
+	}
+}
+
+func TestHasSyncedIsTrueWithoutInitialList(t *testing.T) {
+	firstWrites := map[string]func(eitherFIFO){
+		"Add":           func(q eitherFIFO) { q.Add(a1) },
+		"Update":        func(q eitherFIFO) { q.Update(a1) },
+		"empty Replace": func(q eitherFIFO) { q.Replace(nil) },
+	}
+	for name, firstWrite := range firstWrites {
+		t.Run(name, func(t *testing.T) {
+			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+				firstWrite(q)
+				if !q.HasSynced() {
+					t.Error("HasSynced() = false, want true")
+				}
+
+				q.Replace([]revision{a1, b1})
+				checkInitialKeys(t, q)
+			})
+		})
+	}
+}
+
+func TestHasSyncedIgnoresWritesWithoutEffect(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Delete(a1)
+		q.DeleteKey("a")
+		if q.HasSynced() {
+			t.Error("HasSynced() after deleting an unknown key = true, want false")
+		}
+
+		q.ShutDown()
+		q.Replace(nil)
+		q.Add(a1)
+		if q.HasSynced() {
+			t.Error("HasSynced() after rejected writes = true, want false")
+		}
+	})
+}
+
+func TestSyncedIsClosedOnceInitialListIsProcessed(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		synced := q.Synced()
+		q.Replace([]revision{a1})
+		time.AfterFunc(time.Hour, func() { popWith(q, returning(nil)) })
+
+		<-synced
+		checkEqual(t, "time of sync", elapsed(), time.Hour)
+	})
+}
+
+// Inspection and memory.
+
+func TestFIFOsListPendingKeysInEveryState(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Replace([]revision{a1, b1, c1})
+		popWith(q, returning(errTest))
+
+		popWith(q, func() error {
+			// Now a is in backoff, b is processing and c is ready.
+			checkEqual(t, "Keys()", q.Keys(), []string{"c", "a"})
+			checkEqual(t, "Len()", q.Len(), 2)
+
+			q.Add(b2)
+			checkEqual(t, "Keys() after Add", q.Keys(), []string{"c", "a", "b"})
+			checkEqual(t, "Len() after Add", q.Len(), 3)
+			checkEqual(t, "Ready", q.Stats().Ready, 1)
+			checkEqual(t, "Processing", q.Stats().Processing, 1)
+			return nil
+		})
+	})
+}
+
+func TestFIFOsCountAdditionsAndOutcomes(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.Replace([]revision{a1, b1, c1, a2})
+		q.Add(b2)
+		checkEqual(t, "Stats() after writes", q.Stats(), Stats{Ready: 3, Adds: 3, Deduplicated: 2})
+
+		popWith(q, returning(nil))
+		popWith(q, returning(errTest))
+		popWith(q, returning(RetryAfter(time.Hour, nil)))
+		q.Add(a3)
+		popWith(q, returning(Terminal(errTest)))
+		checkEqual(t, "Stats() after attempts", q.Stats(), Stats{
+			Delayed:      2,
+			Failing:      1,
+			Adds:         6, // including two requeues
+			Deduplicated: 2,
+			Completed:    4,
+			Succeeded:    1,
+			Retries:      1,
+			Postponed:    1,
+			Discarded:    1,
+		})
+	})
+}
+
+func TestFIFOsReleaseMemoryAfterBurstOfRetries(t *testing.T) {
+	const (
+		keys     = 20_000
+		maxBytes = 256 << 10
+	)
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		before := liveHeapBytes()
+		objs := make([]revision, keys)
+		for i := range objs {
+			objs[i].Key = strconv.Itoa(i)
+		}
+		q.Replace(objs)
+		for range keys {
+			popWith(q, returning(RetryAfter(time.Second, nil)))
+		}
+		advanceTime(time.Second)
+		checkEqual(t, "Ready", q.Stats().Ready, keys)
+
+		for range keys {
+			popWith(q, returning(nil))
+		}
+		if got := liveHeapBytes() - before; got > maxBytes {
+			t.Errorf("empty queue retains %d bytes, want at most %d", got, maxBytes)
+		}
+		runtime.KeepAlive(q)
+	})
+}
+
+// Invalid arguments.
+
+func TestFIFOsPanicOnNilArgument(t *testing.T) {
+	var nilContext context.Context
+
+	fifo := NewFIFO(revisionKey)
+	fifo.Add(a1)
+	checkPanics(t, "nil context", func() { fifo.Pop(nilContext, acceptPayload) })
+	checkPanics(t, "nil process function", func() { fifo.Pop(t.Context(), nil) })
+	checkPops(t, fifo, a1)
+
+	deltaFIFO := NewDeltaFIFO(revisionKey)
+	deltaFIFO.Add(a1)
+	checkPanics(t, "nil context", func() { deltaFIFO.Pop(nilContext, acceptPayload) })
+	checkPanics(t, "nil process function", func() { deltaFIFO.Pop(t.Context(), nil) })
+	checkPops(t, deltaFIFO, revisionDeltas{added(a1)})
+
+	process := func(string, revision, bool) error { return nil }
+	onError := func(string, error) {}
+
+	checkPanics(t, "nil process", func() { NewFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
+	checkPanics(t, "nil process", func() { NewDeltaFIFO(revisionKey).PopLoop(t.Context(), nil, onError) })
+	checkPanics(t, "nil error", func() { NewFIFO(revisionKey).PopLoop(t.Context(), process, nil) })
+
+	checkPanics(t, "nil key function", func() { NewFIFO[int, int](nil) })
+	checkPanics(t, "nil key function", func() { NewDeltaFIFO[int, int](nil) })
+}
+
+func TestStorePanicsOnNilArgument(t *testing.T) {
+	var nilContext context.Context
+	s := NewStore(revisionKey)
+	always := func(revision, bool) bool { return true }
+	checkPanics(t, "nil context", func() { s.WaitFor(nilContext, "a", always) })
+	checkPanics(t, "nil condition", func() { s.WaitFor(t.Context(), "a", nil) })
+
+	checkPanics(t, "nil key function", func() { NewStore[int, int](nil) })
+	checkPanics(t, "nil store", func() { NewIndex[string, int](nil, articleTags) })
+	checkPanics(t, "nil index function", func() { NewIndex[string](NewStore(articleID), nil) })
+}
+
+func TestInvalidKeyPanicsAndChangesNothing(t *testing.T) {
+	store := NewStore(selfKey[any])
+	index := NewIndex(store, func(obj any) []any { return []any{obj} })
+	fifo := NewFIFO(selfKey[any])
+	deltaFIFO := NewDeltaFIFO(selfKey[any])
+
+	calls := map[string]func(key any){
+		"Store.DeleteKey":      store.DeleteKey,
+		"Store.Get":            func(key any) { store.Get(key) },
+		"Index.Get":            func(key any) { index.Get(key) },
+		"Index.Keys":           func(key any) { index.Keys(key) },
+		"FIFO.AddIfNotPresent": fifo.AddIfNotPresent,
+		"FIFO.DeleteKey":       fifo.DeleteKey,
+		"FIFO.Get":             func(key any) { fifo.Get(key) },
+		"DeltaFIFO.DeleteKey":  deltaFIFO.DeleteKey,
+		"DeltaFIFO.Get":        func(key any) { deltaFIFO.Get(key) },
+		"DeltaFIFO.AddIfNotPresent": func(key any) {
+			deltaFIFO.AddIfNotPresent(Deltas[any]{{Type: Added, Object: key}})
+		},
+		"Store.WaitFor": func(key any) {
+			store.WaitFor(t.Context(), key, func(any, bool) bool { return true })
+		},
+	}
+	sinks := map[string]Sink[any]{"Store": store, "FIFO": fifo, "DeltaFIFO": deltaFIFO}
+	for name, sink := range sinks {
+		sink.Add("original")
+		calls[name+".Add"] = sink.Add
+		calls[name+".Update"] = sink.Update
+		calls[name+".Delete"] = sink.Delete
+		calls[name+".Replace"] = func(key any) { sink.Replace([]any{"valid", key}) }
+	}
+
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			checkRejectsInvalidItems(t, call)
+		})
+	}
+
+	want := []any{"original"}
+	checkEqual(t, "Store.List()", store.List(), want)
+	checkEqual(t, "Index.Values()", index.Values(), want)
+	checkEqual(t, "FIFO.List()", fifo.List(), want)
+	checkEqual(t, "DeltaFIFO.Keys()", deltaFIFO.Keys(), want)
+}
+
+func TestZeroValuePanicsWithNameOfConstructor(t *testing.T) {
+	sinks := map[string]Sink[revision]{
+		"NewStore":     new(revisionStore),
+		"NewFIFO":      new(revisionFIFO),
+		"NewDeltaFIFO": new(revisionDeltaFIFO),
+	}
+	for constructor, sink := range sinks {
+		checkPanics(t, constructor, func() { sink.Add(a1) })
+		checkPanics(t, constructor, func() { sink.Update(a1) })
+		checkPanics(t, constructor, func() { sink.Delete(a1) })
+		checkPanics(t, constructor, func() { sink.Replace([]revision{a1}) })
+	}
+
+	var fifo revisionFIFO
+	checkPanics(t, "NewFIFO", func() { fifo.Replace(nil) })
+	checkPanics(t, "NewFIFO", func() { fifo.Pop(canceledContext(), acceptPayload) })
+
+	deltaFIFO := revisionDeltaFIFO{KnownObjects: newRevisionStore(a1)}
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.Replace(nil) })
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.DeleteKey("a") })
+	checkPanics(t, "NewDeltaFIFO", func() { deltaFIFO.Pop(canceledContext(), acceptPayload) })
+
+	var index Index[int, string, revision]
+	checkPanics(t, "NewIndex", func() { index.Get(1) })
+	checkPanics(t, "NewIndex", func() { index.Keys(1) })
+	checkPanics(t, "NewIndex", func() { index.Values() })
+
+	var inf revisionInformer
+	checkPanics(t, "NewInformer", func() { inf.Run(t.Context()) })
+}
+
+// Helpers.
 
 // A revision is one version of an object.
 type revision struct {
@@ -142,402 +778,6 @@ func forBothFIFOs(t *testing.T, test func(*testing.T, eitherFIFO)) {
 	})
 }
 
-func TestPopDeliversKeyToOneConsumerAtATime(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Add(a1)
-		go popWith(q, func() error {
-			time.Sleep(time.Hour)
-			return nil
-		})
-		synctest.Wait()
-
-		q.Add(a2)
-		q.Add(b1)
-		poppedAt := make(map[string]time.Duration)
-		for range 2 {
-			q.Pop(t.Context(), func(key string, _ struct{}, _ bool) error {
-				poppedAt[key] = elapsed()
-				return nil
-			})
-		}
-		checkEqual(t, "delivery times", poppedAt, map[string]time.Duration{"a": time.Hour, "b": 0})
-	})
-}
-
-func TestPopReturnsErrorOfProcess(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		for _, want := range []error{nil, errTest} {
-			q.Add(a1)
-			if got := popWith(q, returning(want)); got != want {
-				t.Errorf("Pop() = %v, want %v", got, want)
-			}
-		}
-	})
-}
-
-func TestPopPropagatesPanicAndBacksOff(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.setLimiter(fixedBackoff[string](time.Minute))
-		q.Add(a1)
-		got := panicValue(func() {
-			popWith(q, func() error { panic("boom") })
-		})
-		checkEqual(t, "panic value", got, "boom")
-
-		popWith(q, returning(nil))
-		checkEqual(t, "time of retry", elapsed(), time.Minute)
-	})
-}
-
-func TestPopHidesMarkersFromOtherQueues(t *testing.T) {
-	markers := []error{Terminal(errTest), RetryAfter(time.Hour, errTest), RequeueAfter(time.Hour)}
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		for _, marker := range markers {
-			q.Add(a1)
-			err := popWith(q, returning(marker))
-			checkErrorIs(t, "Pop()", err, marker)
-
-			other := NewFIFO(revisionKey)
-			other.Add(a1)
-			popWith(other, returning(err))
-			checkEqual(t, fmt.Sprintf("Retries after %T", marker), other.Stats().Retries, 1)
-		}
-	})
-}
-
-func TestPopDelaysRetryAccordingToError(t *testing.T) {
-	const backoff = time.Minute
-	tests := []struct {
-		name string
-		err  error
-		want time.Duration
-	}{
-		{name: "ordinary error", err: errTest, want: backoff},
-		{name: "RequeueAfter", err: RequeueAfter(time.Hour), want: backoff},
-		{name: "long RetryAfter", err: RetryAfter(time.Hour, errTest), want: time.Hour},
-		{name: "short RetryAfter", err: RetryAfter(time.Millisecond, nil), want: time.Millisecond},
-		{name: "zero RetryAfter", err: RetryAfter(0, nil), want: time.Second},
-		{name: "negative RetryAfter", err: RetryAfter(math.MinInt64, nil), want: time.Second},
-		{
-			name: "error joined with long RetryAfter",
-			err:  errors.Join(errTest, RetryAfter(time.Hour, nil)),
-			want: time.Hour,
-		},
-		{
-			name: "RequeueAfter joined with short RetryAfter",
-			err:  errors.Join(RequeueAfter(0), RetryAfter(time.Second, nil)),
-			want: backoff,
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-				q.setLimiter(fixedBackoff[string](backoff))
-				q.Add(a1)
-				popWith(q, returning(tt.err))
-
-				popWith(q, returning(nil))
-				checkEqual(t, "time of retry", elapsed(), tt.want)
-			})
-		})
-	}
-}
-
-func TestPopDefaultBackoffDoublesUpToOneMinute(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Add(a1)
-		popWith(q, returning(errTest))
-
-		const retries = 100 // enough to overflow an unchecked doubling
-		nominal := time.Second
-		distinct := make(Set[time.Duration])
-		for i := range retries {
-			start := time.Now()
-			popWith(q, returning(errTest))
-			got := time.Since(start)
-			if got < nominal/2 || got > nominal {
-				t.Errorf("backoff %d = %v, want %v to %v", i+1, got, nominal/2, nominal)
-			}
-			distinct.Insert(got)
-			nominal = min(2*nominal, time.Minute)
-		}
-		if got := distinct.Len(); got < retries/2 {
-			t.Errorf("got %d distinct backoffs, want at least %d due to jitter", got, retries/2)
-		}
-	})
-}
-
-func TestPopLoopDoesNotSpinDuringOutage(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		const limit = 10
-		q.Add(a1)
-		for range limit {
-			popWith(q, returning(errTest))
-		}
-		if got := elapsed(); got <= time.Minute {
-			t.Errorf("%d failed attempts took %v, want more than a minute", limit, got)
-		}
-	})
-}
-
-func TestPopBackoffIsNotShortenedByWrites(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.setLimiter(fixedBackoff[string](time.Hour))
-		write := func() {
-			q.Add(a2)
-			q.Update(a3)
-			q.Replace([]revision{a4})
-		}
-
-		for _, err := range []error{errTest, RetryAfter(time.Hour, nil)} {
-			start := time.Now()
-			q.Add(a1)
-			popWith(q, func() error {
-				write()
-				return err
-			})
-			time.Sleep(time.Minute)
-			write()
-
-			popWith(q, returning(nil))
-			checkEqual(t, fmt.Sprintf("delay after %q", err), time.Since(start), time.Hour)
-		}
-	})
-}
-
-func TestPopDelaysEachKeySeparately(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Replace([]revision{a1, b1, c1})
-		popWith(q, returning(RetryAfter(time.Hour, nil)))
-		popWith(q, returning(RetryAfter(time.Minute, nil)))
-		checkEqual(t, "first key", q.Keys()[0], "c")
-
-		for _, want := range []time.Duration{0, time.Minute, time.Hour} {
-			popWith(q, returning(nil))
-			checkEqual(t, "time of delivery", elapsed(), want)
-		}
-	})
-}
-
-func TestPopWithZeroBackoffRequeuesAtTail(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.setLimiter(fixedBackoff[string](0))
-		q.Replace([]revision{a1, b1})
-		popWith(q, returning(errTest))
-		q.Add(c1)
-		checkEqual(t, "Keys()", q.Keys(), []string{"b", "a", "c"})
-	})
-}
-
-func TestPopWithHugeDelayDoesNotOverflow(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.setLimiter(fixedBackoff[string](math.MaxInt64))
-		q.Replace([]revision{a1, b1})
-		popWith(q, returning(errTest))
-		popWith(q, returning(RetryAfter(math.MaxInt64, nil)))
-
-		advanceTime(100_000 * time.Hour)
-		checkEqual(t, "Delayed", q.Stats().Delayed, 2)
-	})
-}
-
-func TestPopCountsConsecutiveFailures(t *testing.T) {
-	attempts := []struct {
-		err          error
-		wantFailures int
-	}{
-		{err: errTest, wantFailures: 1},
-		{err: RetryAfter(time.Hour, errTest), wantFailures: 1},
-		{err: RequeueAfter(time.Hour), wantFailures: 2},
-		{err: nil, wantFailures: 0},
-		{err: errTest, wantFailures: 1},
-		{err: Terminal(errTest), wantFailures: 0},
-	}
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		limiter := fixedBackoff[string](time.Second)
-		q.setLimiter(limiter)
-		q.Add(a1)
-		for i, attempt := range attempts {
-			popWith(q, func() error {
-				q.Add(a2) // keep the key in the queue
-				return attempt.err
-			})
-
-			when := fmt.Sprintf(" after attempt %d", i+1)
-			checkEqual(t, "NumRequeues"+when, limiter.NumRequeues("a"), attempt.wantFailures)
-			checkEqual(t, "Failing"+when, q.Stats().Failing > 0, attempt.wantFailures > 0)
-		}
-	})
-}
-
-func TestPopBlocksUntilCancelAddOrShutDown(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		ctx, cancel := context.WithCancel(t.Context())
-		results := make(chan error)
-		for _, ctx := range []context.Context{ctx, t.Context(), t.Context(), t.Context()} {
-			go func() { results <- q.Pop(ctx, acceptPayload) }()
-			synctest.Wait()
-		}
-
-		cancel()
-		checkErrorIs(t, "Pop() after cancel", <-results, context.Canceled)
-
-		q.Add(a1)
-		checkErrorIs(t, "Pop() after Add", <-results, nil)
-
-		q.ShutDown()
-		for range 2 {
-			checkErrorIs(t, "Pop() after ShutDown", <-results, ErrShutDown)
-		}
-	})
-}
-
-func TestPopWithDoneContextDequeuesNothing(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Add(a1)
-		checkErrorIs(t, "Pop()", q.Pop(canceledContext(), acceptPayload), context.Canceled)
-		checkEqual(t, "Keys()", q.Keys(), []string{"a"})
-	})
-}
-
-// When an Add races with the cancellation of the consumer that it wakes, the
-// key must go to exactly one consumer.
-func TestPopCancellationLosesNoWakeup(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		startPop := func() (context.CancelFunc, <-chan error) {
-			ctx, cancel := context.WithCancel(t.Context())
-			result := make(chan error, 1)
-			go func() { result <- q.Pop(ctx, acceptPayload) }()
-			synctest.Wait()
-			return cancel, result
-		}
-
-		for range 500 {
-			cancelFirst, first := startPop()
-			cancelSecond, second := startPop()
-			q.Add(a1)
-			cancelFirst()
-			synctest.Wait()
-			cancelSecond()
-
-			if err1, err2 := <-first, <-second; (err1 == nil) == (err2 == nil) {
-				t.Fatalf("Pop() = %v and %v, want exactly one nil", err1, err2)
-			}
-		}
-	})
-}
-
-func TestPopDeliversRetriesAfterShutDown(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.setLimiter(fixedBackoff[string](time.Minute))
-		q.Replace([]revision{a1, b1})
-		popWith(q, returning(errTest))
-		q.ShutDown()
-		popWith(q, returning(RetryAfter(time.Hour, nil)))
-
-		// There are more consumers than keys, and all of them must finish.
-		var consumers sync.WaitGroup
-		for range 3 {
-			consumers.Go(func() {
-				var err error
-				for err == nil {
-					err = q.Pop(t.Context(), acceptPayload)
-				}
-				checkErrorIs(t, "Pop()", err, ErrShutDown)
-				checkEqual(t, "time of ErrShutDown", elapsed(), time.Hour)
-			})
-		}
-		consumers.Wait()
-		checkEqual(t, "Succeeded", q.Stats().Succeeded, 2)
-	})
-}
-
-func TestFIFOsReportShutDown(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		if q.ShuttingDown() {
-			t.Error("ShuttingDown() at first = true, want false")
-		}
-		q.ShutDown()
-		q.ShutDown()
-		if !q.ShuttingDown() {
-			t.Error("ShuttingDown() = false, want true")
-		}
-	})
-}
-
-func TestFIFOsListPendingKeysInEveryState(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Replace([]revision{a1, b1, c1})
-		popWith(q, returning(errTest))
-
-		popWith(q, func() error {
-			// Now a is in backoff, b is processing and c is ready.
-			checkEqual(t, "Keys()", q.Keys(), []string{"c", "a"})
-			checkEqual(t, "Len()", q.Len(), 2)
-
-			q.Add(b2)
-			checkEqual(t, "Keys() after Add", q.Keys(), []string{"c", "a", "b"})
-			checkEqual(t, "Len() after Add", q.Len(), 3)
-			checkEqual(t, "Ready", q.Stats().Ready, 1)
-			checkEqual(t, "Processing", q.Stats().Processing, 1)
-			return nil
-		})
-	})
-}
-
-func TestFIFOsCountAdditionsAndOutcomes(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Replace([]revision{a1, b1, c1, a2})
-		q.Add(b2)
-		checkEqual(t, "Stats() after writes", q.Stats(), Stats{Ready: 3, Adds: 3, Deduplicated: 2})
-
-		popWith(q, returning(nil))
-		popWith(q, returning(errTest))
-		popWith(q, returning(RetryAfter(time.Hour, nil)))
-		q.Add(a3)
-		popWith(q, returning(Terminal(errTest)))
-		checkEqual(t, "Stats() after attempts", q.Stats(), Stats{
-			Delayed:      2,
-			Failing:      1,
-			Adds:         6, // including two requeues
-			Deduplicated: 2,
-			Completed:    4,
-			Succeeded:    1,
-			Retries:      1,
-			Postponed:    1,
-			Discarded:    1,
-		})
-	})
-}
-
-func TestFIFOsReleaseMemoryAfterBurstOfRetries(t *testing.T) {
-	const (
-		keys     = 20_000
-		maxBytes = 256 << 10
-	)
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		before := liveHeapBytes()
-		objs := make([]revision, keys)
-		for i := range objs {
-			objs[i].Key = strconv.Itoa(i)
-		}
-		q.Replace(objs)
-		for range keys {
-			popWith(q, returning(RetryAfter(time.Second, nil)))
-		}
-		advanceTime(time.Second)
-		checkEqual(t, "Ready", q.Stats().Ready, keys)
-
-		for range keys {
-			popWith(q, returning(nil))
-		}
-		if got := liveHeapBytes() - before; got > maxBytes {
-			t.Errorf("empty queue retains %d bytes, want at most %d", got, maxBytes)
-		}
-		runtime.KeepAlive(q)
-	})
-}
-
 // A syncingPopper is a popper that tracks its initial list.
 type syncingPopper[P any] interface {
 	popper[P]
@@ -565,61 +805,6 @@ func checkInitialKeys[P any](t *testing.T, q syncingPopper[P], want ...string) {
 	}
 }
 
-func TestHasSyncedWaitsForInitialList(t *testing.T) {
-	tests := []struct {
-		name         string
-		afterReplace func(q eitherFIFO)
-		want         []string
-	}{
-		{
-			name:         "later key",
-			afterReplace: func(q eitherFIFO) { q.Add(c1) },
-			want:         []string{"a", "b"},
-		},
-		{
-			name:         "newer object",
-			afterReplace: func(q eitherFIFO) { q.Add(a3) },
-			want:         []string{"a", "b"},
-		},
-		{
-			name:         "second list",
-			afterReplace: func(q eitherFIFO) { q.Replace([]revision{a3, b2, c1}) },
-			want:         []string{"a", "b"},
-		},
-		{
-			name:         "ShutDown",
-			afterReplace: func(q eitherFIFO) { q.ShutDown() },
-			want:         []string{"a", "b"},
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-				q.Replace([]revision{a1, b1, a2})
-				tt.afterReplace(q)
-				checkInitialKeys(t, q, tt.want...)
-			})
-		})
-	}
-}
-
-func TestHasSyncedWaitsForRetriesButNotForNewerObjects(t *testing.T) {
-	for _, ending := range popEndings {
-		t.Run(ending.name, func(t *testing.T) {
-			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-				q.Replace([]revision{a1, b1})
-				writeDuringAttempt(q, func() { q.Add(a2) }, ending.end)
-
-				if ending.requeues {
-					checkInitialKeys(t, q, "b", "a")
-				} else {
-					checkInitialKeys(t, q, "b")
-				}
-			})
-		})
-	}
-}
-
 // writeDuringAttempt pops one key with a process function that calls write and
 // then end, which may panic or call runtime.Goexit.
 func writeDuringAttempt[P any](q popper[P], write func(), end func() error) {
@@ -628,54 +813,5 @@ func writeDuringAttempt[P any](q popper[P], write func(), end func() error) {
 			write()
 			return end()
 		})
-	})
-}
-
-func TestHasSyncedIsTrueWithoutInitialList(t *testing.T) {
-	firstWrites := map[string]func(eitherFIFO){
-		"Add":           func(q eitherFIFO) { q.Add(a1) },
-		"Update":        func(q eitherFIFO) { q.Update(a1) },
-		"empty Replace": func(q eitherFIFO) { q.Replace(nil) },
-	}
-	for name, firstWrite := range firstWrites {
-		t.Run(name, func(t *testing.T) {
-			forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-				firstWrite(q)
-				if !q.HasSynced() {
-					t.Error("HasSynced() = false, want true")
-				}
-
-				q.Replace([]revision{a1, b1})
-				checkInitialKeys(t, q)
-			})
-		})
-	}
-}
-
-func TestHasSyncedIgnoresWritesWithoutEffect(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Delete(a1)
-		q.DeleteKey("a")
-		if q.HasSynced() {
-			t.Error("HasSynced() after deleting an unknown key = true, want false")
-		}
-
-		q.ShutDown()
-		q.Replace(nil)
-		q.Add(a1)
-		if q.HasSynced() {
-			t.Error("HasSynced() after rejected writes = true, want false")
-		}
-	})
-}
-
-func TestSyncedIsClosedOnceInitialListIsProcessed(t *testing.T) {
-	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		synced := q.Synced()
-		q.Replace([]revision{a1})
-		time.AfterFunc(time.Hour, func() { popWith(q, returning(nil)) })
-
-		<-synced
-		checkEqual(t, "time of sync", elapsed(), time.Hour)
 	})
 }

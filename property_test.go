@@ -1,4 +1,4 @@
-package typedqueue
+package typedqueue_test
 
 import (
 	"cmp"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
+
+	"example.com/typedqueue"
 )
 
 // This file states the package's contract as properties of its exported API.
@@ -107,7 +109,7 @@ func TestPropertyFIFOWithinPriority(t *testing.T) {
 
 func fifoWithinPriority(t *rapid.T) {
 	type task struct{ id, priority int }
-	var q Queue[task]
+	var q typedqueue.Queue[task]
 	waiting := make(map[int][]int) // IDs by priority, oldest first
 
 	repeatActions(t, map[string]func(*rapid.T){
@@ -261,7 +263,7 @@ func TestPropertyGroupsTakeTurns(t *testing.T) {
 
 func groupsTakeTurns(t *rapid.T) {
 	type task struct{ group string }
-	q := Queue[*task]{GroupBy: func(item *task) string { return item.group }}
+	q := typedqueue.Queue[*task]{GroupBy: func(item *task) string { return item.group }}
 	backlog := make(map[string]int)
 	servedAheadOf := make(map[string][]string)
 
@@ -296,16 +298,16 @@ func TestPropertyDeltasReplayToSourceState(t *testing.T) {
 }
 
 func deltasReplayToSourceState(t *rapid.T) {
-	replica := NewStore(simObject.key)
-	q := NewDeltaFIFO(simObject.key)
+	replica := typedqueue.NewStore(simObject.key)
+	q := typedqueue.NewDeltaFIFO(simObject.key)
 	q.KnownObjects = replica
 	q.Coalesce = rapid.Bool().Draw(t, "Coalesce")
-	q.Limiter = fixedBackoff[int](0)
+	q.Limiter = fixedBackoff(0)
 	source := newSimSource(q)
 
-	replay := func(key int, deltas Deltas[simObject], _ bool) error {
+	replay := func(key int, deltas typedqueue.Deltas[simObject], _ bool) error {
 		for _, d := range deltas {
-			if d.Type == Deleted {
+			if d.Type == typedqueue.Deleted {
 				replica.DeleteKey(key)
 			} else {
 				replica.Add(d.Object)
@@ -336,7 +338,7 @@ func TestPropertyHeapMatchesSortedSlice(t *testing.T) {
 func heapMatchesSortedSlice(t *rapid.T) {
 	type pair struct{ Key, Value int }
 	keys, values := rapid.IntRange(0, 63), rapid.IntRange(0, 15)
-	h := NewHeap[int](cmp.Compare[int])
+	h := typedqueue.NewHeap[int](cmp.Compare[int])
 
 	var sorted []pair
 	remove := func(key int) (found bool) {
@@ -382,7 +384,7 @@ func TestPropertySetMatchesMap(t *testing.T) {
 }
 
 func setMatchesMap(t *rapid.T) {
-	s := SetOf[int]()
+	s := typedqueue.SetOf[int]()
 	want := make(map[int]bool)
 
 	t.Repeat(map[string]func(*rapid.T){
@@ -411,7 +413,7 @@ func TestPropertyQueueMatchesTextbook(t *testing.T) {
 }
 
 func queueMatchesTextbook(t *rapid.T) {
-	var q Queue[int]
+	var q typedqueue.Queue[int]
 	textbook := newTextbookQueue[int]()
 
 	repeatActions(t, map[string]func(*rapid.T){
@@ -500,7 +502,7 @@ func TestPropertyNoItemStarves(t *testing.T) {
 }
 
 func noItemStarves(t *rapid.T) {
-	var q Queue[int]
+	var q typedqueue.Queue[int]
 	deliveriesPerItem := oldestFirstInterval
 	if rapid.Bool().Draw(t, "grouped") {
 		// The item's group must be chosen, and then the item within the group.
@@ -536,7 +538,7 @@ func TestPropertyHighestPriorityComesFirst(t *testing.T) {
 }
 
 func highestPriorityComesFirst(t *rapid.T) {
-	var q Queue[int]
+	var q typedqueue.Queue[int]
 	var waiting []int // oldest first
 	priorities := make(map[int]int)
 	deliveries := 0

@@ -13,57 +13,7 @@ import (
 	"time"
 )
 
-func TestQueueDeliversInOrderOfAddition(t *testing.T) {
-	var q Queue[string]
-	q.Add("c")
-	q.AddAll("a", "b")
-	checkDeliveryOrder(t, &q, "c", "a", "b")
-}
-
-func TestQueueCollapsesDuplicates(t *testing.T) {
-	var q Queue[string]
-	q.AddAll("a", "b", "a")
-	q.Add("a")
-	checkDeliveryOrder(t, &q, "a", "b")
-}
-
-func TestQueueHoldsItemUntilDone(t *testing.T) {
-	var q Queue[string]
-	addAndGet(t, &q, "a")
-	addAndGet(t, &q, "b")
-	checkProcessingItems(t, &q, "a", "b")
-
-	q.Done("a")
-	checkProcessingItems(t, &q, "b")
-	checkNoDelivery(t, &q)
-}
-
-func TestAddDuringAttemptTakesEffectAtDone(t *testing.T) {
-	var q Queue[string]
-	addAndGet(t, &q, "a")
-	q.Add("a")
-	checkNoDelivery(t, &q)
-
-	q.Add("b")
-	q.Done("a")
-	checkDeliveryOrder(t, &q, "b", "a")
-}
-
-func TestUnmatchedDoneIsOnlyCounted(t *testing.T) {
-	var q Queue[string]
-	addAndGet(t, &q, "processing")
-	addAndGet(t, &q, "requeued")
-	q.AddAll("requeued", "ready")
-	q.Done("requeued")
-
-	q.Done("requeued")
-	q.Done("ready")
-	q.Done("unknown")
-
-	checkEqual(t, "UnmatchedDones", q.Stats().UnmatchedDones, 3)
-	checkProcessingItems(t, &q, "processing")
-	checkDeliveryOrder(t, &q, "ready", "requeued")
-}
+// Add, Get and Done. Their basic rules are in property_test.go.
 
 func TestEveryGetMethodStartsAnAttempt(t *testing.T) {
 	var q Queue[string]
@@ -97,6 +47,22 @@ func TestGetContextTakesNoItemOnceCanceled(t *testing.T) {
 		t.Errorf(`GetContext() = %q, %v, want "", %v`, item, err, context.Canceled)
 	}
 	checkDeliveryOrder(t, &q, "a")
+}
+
+func TestUnmatchedDoneIsOnlyCounted(t *testing.T) {
+	var q Queue[string]
+	addAndGet(t, &q, "processing")
+	addAndGet(t, &q, "requeued")
+	q.AddAll("requeued", "ready")
+	q.Done("requeued")
+
+	q.Done("requeued")
+	q.Done("ready")
+	q.Done("unknown")
+
+	checkEqual(t, "UnmatchedDones", q.Stats().UnmatchedDones, 3)
+	checkProcessingItems(t, &q, "processing")
+	checkDeliveryOrder(t, &q, "ready", "requeued")
 }
 
 func TestConsumeAlwaysCallsDone(t *testing.T) {
@@ -147,39 +113,70 @@ func TestConsumeStopsWhenContextIsCanceled(t *testing.T) {
 	checkDeliveryOrder(t, &q, "b")
 }
 
-func TestCancelForgetsPositionAndPriority(t *testing.T) {
-	var q Queue[string]
-	q.AddWithPriority("a", 5)
-	q.AddAll("b", "c", "d")
-	q.Cancel("a")
-	q.Cancel("c")
-	checkEqual(t, "Len", q.Len(), 2)
+func TestConcurrentWorkersNeitherShareNorMissItems(t *testing.T) {
+	const numItems, addsPerProducer = 8, 5000
+	var (
+		q         Queue[int]
+		inUse     [numItems]atomic.Bool
+		version   [numItems]atomic.Int64 // incremented before each Add
+		processed [numItems]atomic.Int64 // the version that the last attempt saw
+	)
+	produce := func() {
+		for i := range addsPerProducer {
+			item := rand.IntN(numItems)
+			version[item].Add(1)
+			q.AddWithPriority(item, i%3)
+			if s := q.Snapshot(); len(s.Ready)+len(s.Processing) > numItems {
+				t.Errorf("Snapshot() = %+v, want each item at most once", s)
+			}
+		}
+	}
+	process := func(item int) {
+		if inUse[item].Swap(true) {
+			t.Errorf("two workers are processing item %d", item)
+		}
+		processed[item].Store(version[item].Load())
+		runtime.Gosched()
+		inUse[item].Store(false)
+	}
+	work := func() {
+		for item := range q.Consume(t.Context()) {
+			process(item)
+		}
+	}
+	workWithCancellations := func() {
+		for {
+			ctx, cancel := context.WithCancel(t.Context())
+			go cancel()
+			item, err := q.GetContext(ctx)
+			if errors.Is(err, ErrShutDown) {
+				return
+			}
+			if err == nil {
+				process(item)
+				q.Done(item)
+			}
+		}
+	}
 
-	q.AddAll("a", "c")
-	checkDeliveryOrder(t, &q, "b", "d", "a", "c")
+	var producers, workers sync.WaitGroup
+	for range 3 {
+		workers.Go(work)
+		workers.Go(workWithCancellations)
+		producers.Go(produce)
+	}
+	producers.Wait()
+	q.ShutDownWithDrain()
+	workers.Wait()
+
+	for item := range numItems {
+		if got, want := processed[item].Load(), version[item].Load(); got != want {
+			t.Errorf("last attempt on item %d saw version %d, want %d", item, got, want)
+		}
+	}
 }
 
-func TestCancelDuringAttemptUndoesEarlierAdd(t *testing.T) {
-	var q Queue[string]
-	addAndGet(t, &q, "a")
-	q.Add("a")
-	q.Cancel("a")
-	checkProcessingItems(t, &q, "a")
-
-	q.Done("a")
-	checkNoDelivery(t, &q)
-}
-
-func TestCanceledAttemptStillBlocksRedelivery(t *testing.T) {
-	var q Queue[string]
-	addAndGet(t, &q, "a")
-	q.Cancel("a")
-	q.Add("a")
-	checkNoDelivery(t, &q)
-
-	q.Done("a")
-	checkDeliveryOrder(t, &q, "a")
-}
+// Cancel.
 
 func TestCancelReportsWhetherThereWasWork(t *testing.T) {
 	var q DelayingQueue[string]
@@ -230,6 +227,20 @@ func TestCancelReportsWhetherThereWasWork(t *testing.T) {
 	}
 }
 
+func TestCancelForgetsPositionAndPriority(t *testing.T) {
+	var q Queue[string]
+	q.AddWithPriority("a", 5)
+	q.AddAll("b", "c", "d")
+	q.Cancel("a")
+	q.Cancel("c")
+	checkEqual(t, "Len", q.Len(), 2)
+
+	q.AddAll("a", "c")
+	checkDeliveryOrder(t, &q, "b", "d", "a", "c")
+}
+
+// MinInterval and hooks.
+
 func TestMinIntervalSpacesDeliveries(t *testing.T) {
 	tests := []struct {
 		name          string
@@ -257,20 +268,6 @@ func TestMinIntervalSpacesDeliveries(t *testing.T) {
 	}
 }
 
-func TestMinIntervalAppliesToEveryAddMethod(t *testing.T) {
-	for name, add := range addMethods[string]() {
-		runInBubble(t, name, func(t *testing.T) {
-			var q RateLimitingQueue[string]
-			q.MinInterval = time.Minute
-			addAndGet(t, &q, "a")
-			q.Done("a")
-
-			add(&q, "a")
-			checkTimeline(t, &q, dequeued{Item: "a", At: time.Minute})
-		})
-	}
-}
-
 func TestMinIntervalIsLowerBoundPerItem(t *testing.T) {
 	// afterAttempt returns a queue that has just delivered "a".
 	afterAttempt := func(t *testing.T, minInterval time.Duration) *DelayingQueue[string] {
@@ -285,18 +282,6 @@ func TestMinIntervalIsLowerBoundPerItem(t *testing.T) {
 		q := afterAttempt(t, time.Minute)
 		q.Add("b")
 		checkTimeline(t, q, dequeued{Item: "b", At: 0})
-	})
-	runInBubble(t, "a longer delay wins", func(t *testing.T) {
-		q := afterAttempt(t, time.Minute)
-		q.AddAfter("a", time.Hour)
-		checkTimeline(t, q, dequeued{Item: "a", At: time.Hour})
-	})
-	runInBubble(t, "Cancel does not end it", func(t *testing.T) {
-		q := afterAttempt(t, time.Minute)
-		q.Add("a")
-		q.Cancel("a")
-		q.Add("a")
-		checkTimeline(t, q, dequeued{Item: "a", At: time.Minute})
 	})
 	runInBubble(t, "the highest priority is kept", func(t *testing.T) {
 		q := afterAttempt(t, time.Minute)
@@ -374,6 +359,8 @@ func TestOnGetAndOnDoneEachImplyTrackTime(t *testing.T) {
 	})
 }
 
+// Valid and invalid arguments.
+
 func TestItemsCompareLikeMapKeys(t *testing.T) {
 	type pair [2]any
 	negativeZero := math.Copysign(0, -1)
@@ -398,189 +385,66 @@ func TestItemsCompareLikeMapKeys(t *testing.T) {
 	}
 }
 
-func TestQueueDistinguishesItemsWithEqualHashes(t *testing.T) {
-	// The runtime hashes the value in an interface but not its type, so all
-	// arrays of these elements collide.
-	zeros := [4]any{int(0), uint(0), int64(0), uint64(0)}
-	const combinations = 4 * 4 * 4 * 4
+func TestInvalidItemPanicsAndLeavesQueueUnchanged(t *testing.T) {
+	type queue = *RateLimitingQueue[any]
+	methods := addMethods[any]()
+	methods["AddAll after a valid item"] = func(q queue, item any) { q.AddAll("valid", item) }
+	methods["Done"] = func(q queue, item any) { q.Done(item) }
+	methods["Cancel"] = func(q queue, item any) { q.Cancel(item) }
+	methods["Forget"] = func(q queue, item any) { q.Forget(item) }
+	methods["NumRequeues"] = func(q queue, item any) { q.NumRequeues(item) }
 
-	var q RateLimitingQueue[[4]any]
-	q.Limiter = fixedBackoff[[4]any](0)
-	for i := range combinations {
-		item := [4]any{zeros[i%4], zeros[i/4%4], zeros[i/16%4], zeros[i/64]}
-		q.AddRateLimited(item)
-		q.Add(item)
-		q.AddAfter(item, time.Hour)
-		checkEqual(t, "NumRequeues", q.NumRequeues(item), 1)
-	}
-	checkEqual(t, "Len", q.Len(), combinations)
-	checkEqual(t, "Scheduled", q.Stats().Scheduled, combinations)
-}
+	for name, method := range methods {
+		t.Run(name, func(t *testing.T) {
+			var unused, busy, shutDown RateLimitingQueue[any]
+			busy.AddAll("processing", "ready")
+			busy.Get()
+			shutDown.ShutDown()
 
-func TestConcurrentWorkersNeitherShareNorMissItems(t *testing.T) {
-	const numItems, addsPerProducer = 8, 5000
-	var (
-		q         Queue[int]
-		inUse     [numItems]atomic.Bool
-		version   [numItems]atomic.Int64 // incremented before each Add
-		processed [numItems]atomic.Int64 // the version that the last attempt saw
-	)
-	produce := func() {
-		for i := range addsPerProducer {
-			item := rand.IntN(numItems)
-			version[item].Add(1)
-			q.AddWithPriority(item, i%3)
-			if s := q.Snapshot(); len(s.Ready)+len(s.Processing) > numItems {
-				t.Errorf("Snapshot() = %+v, want each item at most once", s)
+			for _, q := range []queue{&unused, &busy, &shutDown} {
+				before := q.Stats()
+				checkRejectsInvalidItems(t, func(item any) { method(q, item) })
+				checkEqual(t, "Stats", q.Stats(), before)
 			}
-		}
-	}
-	process := func(item int) {
-		if inUse[item].Swap(true) {
-			t.Errorf("two workers are processing item %d", item)
-		}
-		processed[item].Store(version[item].Load())
-		runtime.Gosched()
-		inUse[item].Store(false)
-	}
-	work := func() {
-		for item := range q.Consume(t.Context()) {
-			process(item)
-		}
-	}
-	workWithCancellations := func() {
-		for {
-			ctx, cancel := context.WithCancel(t.Context())
-			go cancel()
-			item, err := q.GetContext(ctx)
-			if errors.Is(err, ErrShutDown) {
-				return
-			}
-			if err == nil {
-				process(item)
-				q.Done(item)
-			}
-		}
-	}
-
-	var producers, workers sync.WaitGroup
-	for range 3 {
-		workers.Go(work)
-		workers.Go(workWithCancellations)
-		producers.Go(produce)
-	}
-	producers.Wait()
-	q.ShutDownWithDrain()
-	workers.Wait()
-
-	for item := range numItems {
-		if got, want := processed[item].Load(), version[item].Load(); got != want {
-			t.Errorf("last attempt on item %d saw version %d, want %d", item, got, want)
-		}
+		})
 	}
 }
 
-// The helpers below are shared by the tests of all three work queues.
+func TestNilContextPanicsAndLeavesQueueUnchanged(t *testing.T) {
+	var q Queue[string]
+	q.Add("a")
 
-// A stringQueue is a Queue, DelayingQueue or RateLimitingQueue of strings.
-type stringQueue interface {
-	Add(item string)
-	TryGet() (item string, ok bool)
-	GetWithPriority() (item string, priority int, shutdown bool)
-	Done(item string)
-	Stats() Stats
-	Snapshot() Snapshot[string]
-}
+	var ctx context.Context
+	checkPanics(t, "nil context", func() { q.GetContext(ctx) })
+	checkPanics(t, "nil context", func() { q.Consume(ctx) })
+	checkPanics(t, "nil context", func() { q.Drain(ctx) })
+	checkPanics(t, "nil context", func() { q.WaitIdle(ctx) })
 
-// addMethods returns, by name, every way to add an item. All use priority 0
-// and, with the default backoff, make a new item ready within one second.
-func addMethods[T comparable]() map[string]func(*RateLimitingQueue[T], T) {
-	type queue = *RateLimitingQueue[T]
-	return map[string]func(queue, T){
-		"Add":                        func(q queue, x T) { q.Add(x) },
-		"AddAll":                     func(q queue, x T) { q.AddAll(x) },
-		"AddWithPriority":            func(q queue, x T) { q.AddWithPriority(x, 0) },
-		"AddAfter":                   func(q queue, x T) { q.AddAfter(x, time.Second) },
-		"AddAfter without delay":     func(q queue, x T) { q.AddAfter(x, 0) },
-		"AddAfterWithPriority":       func(q queue, x T) { q.AddAfterWithPriority(x, time.Second, 0) },
-		"Debounce":                   func(q queue, x T) { q.Debounce(x, time.Second, 0) },
-		"Debounce without delay":     func(q queue, x T) { q.Debounce(x, 0, 0) },
-		"AddRateLimited":             func(q queue, x T) { q.AddRateLimited(x) },
-		"AddRateLimitedWithPriority": func(q queue, x T) { q.AddRateLimitedWithPriority(x, 0) },
+	if q.ShuttingDown() {
+		t.Error("ShuttingDown = true, want false")
 	}
+	checkDeliveryOrder(t, &q, "a")
 }
 
-// mustGetItem starts an attempt on the next item, which must be want.
-func mustGetItem(t *testing.T, q stringQueue, want string) {
-	t.Helper()
-	if got, ok := q.TryGet(); got != want || !ok {
-		t.Fatalf("TryGet() = %q, %t, want %q, true", got, ok, want)
+func TestInvalidMaxPerGroupPanicsOnFirstUse(t *testing.T) {
+	type queue = *RateLimitingQueue[string]
+	methods := addMethods[string]()
+	methods["Get"] = func(q queue, _ string) { q.Get() }
+	methods["GetContext"] = func(q queue, _ string) { q.GetContext(context.Background()) }
+	methods["GetWithPriority"] = func(q queue, _ string) { q.GetWithPriority() }
+	methods["TryGet"] = func(q queue, _ string) { q.TryGet() }
+
+	for name, method := range methods {
+		runInBubble(t, name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			q.MaxPerGroup = 1
+			checkPanics(t, "MaxPerGroup requires GroupBy", func() { method(&q, "a") })
+
+			q.GroupBy = func(item string) string { return item }
+			q.MaxPerGroup = -1
+			checkPanics(t, "negative MaxPerGroup", func() { method(&q, "a") })
+
+			checkEqual(t, "Stats", q.Stats(), Stats{})
+		})
 	}
-}
-
-// addAndGet adds item and starts an attempt on it.
-func addAndGet(t *testing.T, q stringQueue, item string) {
-	t.Helper()
-	q.Add(item)
-	mustGetItem(t, q, item)
-}
-
-// completeNext waits for the next item, calls Done for it and returns it.
-func completeNext(q stringQueue) string {
-	item, _, _ := q.GetWithPriority()
-	q.Done(item)
-	return item
-}
-
-// checkNoDelivery reports an error if a worker could get an item now.
-func checkNoDelivery(t *testing.T, q stringQueue) {
-	t.Helper()
-	if item, ok := q.TryGet(); item != "" || ok {
-		t.Errorf(`TryGet() = %q, %t, want "", false`, item, ok)
-	}
-}
-
-// checkProcessingItems compares the attempts in flight, oldest first, with want.
-func checkProcessingItems(t *testing.T, q stringQueue, want ...string) {
-	t.Helper()
-	var got []string
-	for _, p := range q.Snapshot().Processing {
-		got = append(got, p.Item)
-	}
-	checkEqual(t, "processing items", got, want)
-}
-
-// checkDeliveryOrder processes the items that can be delivered now, one at a
-// time, and compares them with want.
-func checkDeliveryOrder(t *testing.T, q stringQueue, want ...string) {
-	t.Helper()
-	var got []string
-	for item, ok := q.TryGet(); ok; item, ok = q.TryGet() {
-		got = append(got, item)
-		q.Done(item)
-	}
-	checkEqual(t, "delivered items", got, want)
-}
-
-// dequeued describes one delivery of an item.
-type dequeued struct {
-	Item     string
-	At       time.Duration // since the start of the bubble
-	Priority int
-}
-
-// checkTimeline processes all ready, delayed and scheduled items as soon as
-// possible, and compares the deliveries with want. It must run in a bubble.
-func checkTimeline(t *testing.T, q stringQueue, want ...dequeued) {
-	t.Helper()
-	var got []dequeued
-	for s := q.Stats(); s.Ready+s.Delayed+s.Scheduled > 0; s = q.Stats() {
-		item, priority, shutdown := q.GetWithPriority()
-		if shutdown {
-			break
-		}
-		got = append(got, dequeued{Item: item, At: elapsed(), Priority: priority})
-		q.Done(item)
-	}
-	checkEqual(t, "deliveries", got, want)
 }

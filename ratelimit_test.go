@@ -10,50 +10,7 @@ import (
 	"time"
 )
 
-// newBackoffQueue returns a queue whose backoff doubles from one minute.
-func newBackoffQueue() *RateLimitingQueue[string] {
-	return &RateLimitingQueue[string]{
-		Limiter: NewItemExponentialFailureRateLimiter[string](time.Minute, math.MaxInt64),
-	}
-}
-
-// addAndFail adds item and makes one attempt on it, which fails.
-func addAndFail(t *testing.T, q *RateLimitingQueue[string], item string) {
-	t.Helper()
-	addAndGet(t, q, item)
-	q.AddRateLimited(item)
-	q.Done(item)
-}
-
-// checkFailureCount reports an error unless NumRequeues, Snapshot and Stats
-// agree that item has failed want times and that no other item is failing.
-func checkFailureCount(t *testing.T, q *RateLimitingQueue[string], item string, want int) {
-	t.Helper()
-	wantFailing := make(map[string]int)
-	if want > 0 {
-		wantFailing[item] = want
-	}
-	gotFailing := make(map[string]int)
-	for _, f := range q.Snapshot().Failing {
-		gotFailing[f.Item] = f.Failures
-	}
-
-	checkEqual(t, "NumRequeues", q.NumRequeues(item), want)
-	checkEqual(t, "Snapshot.Failing", gotFailing, wantFailing)
-	checkEqual(t, "Stats.Failing", q.Stats().Failing, len(wantFailing))
-}
-
-// An observedLimiter calls afterWhen at the end of each call to When.
-type observedLimiter struct {
-	RateLimiter[string]
-	afterWhen func()
-}
-
-func (l observedLimiter) When(item string) time.Duration {
-	delay := l.RateLimiter.When(item)
-	l.afterWhen()
-	return delay
-}
+// Counting failures.
 
 func TestFailuresAccumulateBeforeOrAfterDone(t *testing.T) {
 	orders := map[string]func(*RateLimitingQueue[string]){
@@ -184,17 +141,68 @@ func TestAddRateLimitedCountsNoFailureOfReadyOrDelayedItem(t *testing.T) {
 	})
 }
 
-func TestAddRateLimitedWithPriorityAcceptsAnyPriority(t *testing.T) {
-	for _, priority := range []int{math.MinInt, -200, 5, math.MaxInt} {
-		runInBubble(t, fmt.Sprint(priority), func(t *testing.T) {
+func TestFailureAfterShutDownIsNotRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](0)}
+		addAndGet(t, &q, "a")
+		q.ShutDown()
+		q.AddRateLimited("a")
+		q.Done("a")
+
+		advanceTime(time.Hour)
+		checkNoDelivery(t, &q)
+		checkEqual(t, "calls to When", q.Limiter.NumRequeues("a"), 0)
+		checkEqual(t, "Retries", q.Stats().Retries, 0)
+
+		q.Forget("a")
+		checkEqual(t, "Drain", q.Drain(t.Context()), []string{"a"})
+	})
+}
+
+// Additions during a backoff.
+
+func TestNoAddMethodShortensBackoff(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
 			q := newBackoffQueue()
-			q.AddWithPriority("a", -100)
-			mustGetItem(t, q, "a")
-			q.AddRateLimitedWithPriority("a", priority)
-			q.Done("a")
-			checkTimeline(t, q, dequeued{Item: "a", At: time.Minute, Priority: priority})
+			addAndFail(t, q, "a")
+			add(q, "a")
+
+			checkFailureCount(t, q, "a", 1)
+			checkTimeline(t, q, dequeued{Item: "a", At: time.Minute})
 		})
 	}
+}
+
+func TestAddDoesNotReorderRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBackoffQueue()
+		addAndFail(t, q, "a")
+		addAndFail(t, q, "b")
+		q.Add("a")
+
+		advanceTime(time.Minute)
+		checkDeliveryOrder(t, q, "a", "b")
+	})
+}
+
+func TestRepeatedDebounceDoesNotPostponeRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](3 * time.Second)}
+		q.Add("a")
+		q.Get()
+		q.Debounce("a", 2*time.Second, 0)
+		q.AddRateLimited("a")
+		q.Done("a")
+
+		for range 3 {
+			q.Debounce("a", 2*time.Second, 0)
+			advanceTime(time.Second)
+		}
+		if got := q.Len(); got != 1 {
+			t.Errorf("Len() = %d at the end of the backoff, want 1", got)
+		}
+	})
 }
 
 func TestRetryKeepsHighestPriority(t *testing.T) {
@@ -223,29 +231,17 @@ func TestRetryKeepsHighestPriority(t *testing.T) {
 	})
 }
 
-func TestNoAddMethodShortensBackoff(t *testing.T) {
-	for name, add := range addMethods[string]() {
-		runInBubble(t, name, func(t *testing.T) {
+func TestAddRateLimitedWithPriorityAcceptsAnyPriority(t *testing.T) {
+	for _, priority := range []int{math.MinInt, -200, 5, math.MaxInt} {
+		runInBubble(t, fmt.Sprint(priority), func(t *testing.T) {
 			q := newBackoffQueue()
-			addAndFail(t, q, "a")
-			add(q, "a")
-
-			checkFailureCount(t, q, "a", 1)
-			checkTimeline(t, q, dequeued{Item: "a", At: time.Minute})
+			q.AddWithPriority("a", -100)
+			mustGetItem(t, q, "a")
+			q.AddRateLimitedWithPriority("a", priority)
+			q.Done("a")
+			checkTimeline(t, q, dequeued{Item: "a", At: time.Minute, Priority: priority})
 		})
 	}
-}
-
-func TestAddDoesNotReorderRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := newBackoffQueue()
-		addAndFail(t, q, "a")
-		addAndFail(t, q, "b")
-		q.Add("a")
-
-		advanceTime(time.Minute)
-		checkDeliveryOrder(t, q, "a", "b")
-	})
 }
 
 func TestRetryOnAddEndsBackoffOnlyForAdds(t *testing.T) {
@@ -309,14 +305,41 @@ func TestRetryOnAddIgnoresDebounceThatExpiredDuringAttempt(t *testing.T) {
 	})
 }
 
-func TestRetryOnAddRespectsMinInterval(t *testing.T) {
+func TestEmbeddedQueueObeysOuterQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newBackoffQueue()
-		q.RetryOnAdd = true
-		q.MinInterval = time.Second
-		addAndFail(t, q, "a")
+		outer := newBackoffQueue()
+		outer.RetryOnAdd = true
+		inner := &outer.Queue
+
+		addAndGet(t, inner, "a")
+		outer.AddRateLimited("a")
+		inner.Done("a")
+		checkNoDelivery(t, inner)
+		checkEqual(t, "Failing", inner.Stats().Failing, 1)
+
+		inner.Add("a")
+		checkDeliveryOrder(t, inner, "a")
+
+		outer.AddAfter("b", time.Second)
+		inner.ShutDown()
+		checkEqual(t, "Scheduled", outer.Stats().Scheduled, 0)
+	})
+}
+
+// Forget and Cancel.
+
+func TestFailuresAreRememberedUntilForget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q RateLimitingQueue[string]
+		addAndFail(t, &q, "a")
+		completeNext(&q)
 		q.Add("a")
-		checkTimeline(t, q, dequeued{Item: "a", At: time.Second})
+		completeNext(&q)
+		advanceTime(24 * time.Hour)
+		checkFailureCount(t, &q, "a", 1)
+
+		q.Forget("a")
+		checkFailureCount(t, &q, "a", 0)
 	})
 }
 
@@ -341,21 +364,6 @@ func TestForgetResetsFailuresButNotBackoff(t *testing.T) {
 			checkTimeline(t, q, dequeued{Item: "a", At: 2 * time.Minute})
 		})
 	}
-}
-
-func TestFailuresAreRememberedUntilForget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q RateLimitingQueue[string]
-		addAndFail(t, &q, "a")
-		completeNext(&q)
-		q.Add("a")
-		completeNext(&q)
-		advanceTime(24 * time.Hour)
-		checkFailureCount(t, &q, "a", 1)
-
-		q.Forget("a")
-		checkFailureCount(t, &q, "a", 0)
-	})
 }
 
 func TestCancelRemovesRetryThroughAnyEmbeddedType(t *testing.T) {
@@ -383,27 +391,6 @@ func TestCancelRemovesRetryThroughAnyEmbeddedType(t *testing.T) {
 	}
 }
 
-func TestEmbeddedQueueObeysOuterQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		outer := newBackoffQueue()
-		outer.RetryOnAdd = true
-		inner := &outer.Queue
-
-		addAndGet(t, inner, "a")
-		outer.AddRateLimited("a")
-		inner.Done("a")
-		checkNoDelivery(t, inner)
-		checkEqual(t, "Failing", inner.Stats().Failing, 1)
-
-		inner.Add("a")
-		checkDeliveryOrder(t, inner, "a")
-
-		outer.AddAfter("b", time.Second)
-		inner.ShutDown()
-		checkEqual(t, "Scheduled", outer.Stats().Scheduled, 0)
-	})
-}
-
 func TestFailureOfCanceledAttemptIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newBackoffQueue()
@@ -426,23 +413,6 @@ func TestFailureOfCanceledAttemptIsIgnored(t *testing.T) {
 		q.Done("added again")
 		checkTimeline(t, q, dequeued{Item: "added again", At: time.Minute})
 	})
-}
-
-func TestCancelNeverExposesItemInBackoff(t *testing.T) {
-	q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Hour)}
-	var worker sync.WaitGroup
-	worker.Go(func() {
-		for !q.ShuttingDown() {
-			checkNoDelivery(t, &q)
-		}
-	})
-
-	for range 20_000 {
-		q.AddRateLimited("a")
-		q.Cancel("a")
-	}
-	q.ShutDown()
-	worker.Wait()
 }
 
 // A Forget or Cancel that starts in the middle of AddRateLimited must take
@@ -491,6 +461,46 @@ func TestAddRateLimitedIsAtomic(t *testing.T) {
 	}
 }
 
+func TestCancelNeverExposesItemInBackoff(t *testing.T) {
+	q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Hour)}
+	var worker sync.WaitGroup
+	worker.Go(func() {
+		for !q.ShuttingDown() {
+			checkNoDelivery(t, &q)
+		}
+	})
+
+	for range 20_000 {
+		q.AddRateLimited("a")
+		q.Cancel("a")
+	}
+	q.ShutDown()
+	worker.Wait()
+}
+
+// The queue and its Limiter.
+
+func TestQueuesShareFailureCountsOnlyThroughLimiter(t *testing.T) {
+	var first, second RateLimitingQueue[string]
+	first.AddRateLimited("a")
+	checkEqual(t, "NumRequeues without a limiter", second.NumRequeues("a"), 0)
+
+	third := newBackoffQueue()
+	fourth := &RateLimitingQueue[string]{Limiter: third.Limiter}
+	third.AddRateLimited("a")
+	checkEqual(t, "NumRequeues with a shared limiter", fourth.NumRequeues("a"), 1)
+	checkEqual(t, "Failing with a shared limiter", fourth.Stats().Failing, 0)
+}
+
+func TestQueueCountsFailuresEvenIfLimiterDoesNot(t *testing.T) {
+	q := RateLimitingQueue[string]{Limiter: stubLimiter{}}
+	addAndFail(t, &q, "a")
+	addAndFail(t, &q, "a")
+
+	checkEqual(t, "NumRequeues", q.NumRequeues("a"), 0)
+	checkEqual(t, "Failing", q.Snapshot().Failing, []WaitingItem[string]{{Item: "a", Failures: 2}})
+}
+
 func TestLimiterPanicLeavesQueueUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q RateLimitingQueue[string]
@@ -528,60 +538,49 @@ func TestLimiterPanicReleasesLock(t *testing.T) {
 	check("Cancel", func() { q.Cancel("a") })
 }
 
-func TestFailureAfterShutDownIsNotRetried(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](0)}
-		addAndGet(t, &q, "a")
-		q.ShutDown()
-		q.AddRateLimited("a")
-		q.Done("a")
+// Helpers.
 
-		advanceTime(time.Hour)
-		checkNoDelivery(t, &q)
-		checkEqual(t, "calls to When", q.Limiter.NumRequeues("a"), 0)
-		checkEqual(t, "Retries", q.Stats().Retries, 0)
-
-		q.Forget("a")
-		checkEqual(t, "Drain", q.Drain(t.Context()), []string{"a"})
-	})
+// newBackoffQueue returns a queue whose backoff doubles from one minute.
+func newBackoffQueue() *RateLimitingQueue[string] {
+	return &RateLimitingQueue[string]{
+		Limiter: NewItemExponentialFailureRateLimiter[string](time.Minute, math.MaxInt64),
+	}
 }
 
-func TestQueuesShareFailureCountsOnlyThroughLimiter(t *testing.T) {
-	var first, second RateLimitingQueue[string]
-	first.AddRateLimited("a")
-	checkEqual(t, "NumRequeues without a limiter", second.NumRequeues("a"), 0)
-
-	third := newBackoffQueue()
-	fourth := &RateLimitingQueue[string]{Limiter: third.Limiter}
-	third.AddRateLimited("a")
-	checkEqual(t, "NumRequeues with a shared limiter", fourth.NumRequeues("a"), 1)
-	checkEqual(t, "Failing with a shared limiter", fourth.Stats().Failing, 0)
+// addAndFail adds item and makes one attempt on it, which fails.
+func addAndFail(t *testing.T, q *RateLimitingQueue[string], item string) {
+	t.Helper()
+	addAndGet(t, q, item)
+	q.AddRateLimited(item)
+	q.Done(item)
 }
 
-func TestQueueCountsFailuresEvenIfLimiterDoesNot(t *testing.T) {
-	q := RateLimitingQueue[string]{Limiter: stubLimiter{}}
-	addAndFail(t, &q, "a")
-	addAndFail(t, &q, "a")
+// checkFailureCount reports an error unless NumRequeues, Snapshot and Stats
+// agree that item has failed want times and that no other item is failing.
+func checkFailureCount(t *testing.T, q *RateLimitingQueue[string], item string, want int) {
+	t.Helper()
+	wantFailing := make(map[string]int)
+	if want > 0 {
+		wantFailing[item] = want
+	}
+	gotFailing := make(map[string]int)
+	for _, f := range q.Snapshot().Failing {
+		gotFailing[f.Item] = f.Failures
+	}
 
-	checkEqual(t, "NumRequeues", q.NumRequeues("a"), 0)
-	checkEqual(t, "Failing", q.Snapshot().Failing, []WaitingItem[string]{{Item: "a", Failures: 2}})
+	checkEqual(t, "NumRequeues", q.NumRequeues(item), want)
+	checkEqual(t, "Snapshot.Failing", gotFailing, wantFailing)
+	checkEqual(t, "Stats.Failing", q.Stats().Failing, len(wantFailing))
 }
 
-func TestRepeatedDebounceDoesNotPostponeRetry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](3 * time.Second)}
-		q.Add("a")
-		q.Get()
-		q.Debounce("a", 2*time.Second, 0)
-		q.AddRateLimited("a")
-		q.Done("a")
+// An observedLimiter calls afterWhen at the end of each call to When.
+type observedLimiter struct {
+	RateLimiter[string]
+	afterWhen func()
+}
 
-		for range 3 {
-			q.Debounce("a", 2*time.Second, 0)
-			advanceTime(time.Second)
-		}
-		if got := q.Len(); got != 1 {
-			t.Errorf("Len() = %d at the end of the backoff, want 1", got)
-		}
-	})
+func (l observedLimiter) When(item string) time.Duration {
+	delay := l.RateLimiter.When(item)
+	l.afterWhen()
+	return delay
 }

@@ -3,10 +3,9 @@ package typedqueue
 import (
 	"context"
 	"fmt"
-	"maps"
+	"math"
 	"math/rand/v2"
 	"path"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,18 +14,97 @@ import (
 	"golang.org/x/exp/stats"
 )
 
-// In these tests, items are paths and are grouped by directory.
+// Priorities.
+
+func TestHigherPriorityIsDeliveredFirst(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, q *Queue[string]) {
+		q.AddWithPriority("low", -1)
+		q.AddWithPriority("lowest", math.MinInt)
+		q.Add("default")
+		q.AddWithPriority("highest", math.MaxInt)
+		q.AddWithPriority("high", 1)
+		checkDeliveryOrder(t, q, "highest", "high", "default", "low", "lowest")
+	})
+}
+
+func TestRaisedItemMovesBehindItsNewPriority(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, q *Queue[string]) {
+		q.AddAll("a", "b", "c")
+		q.AddWithPriority("d", 5)
+		q.AddWithPriority("b", 5)
+		checkDeliveryOrder(t, q, "d", "b", "a", "c")
+	})
+}
+
+func TestAddNeverLowersPriority(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, q *Queue[string]) {
+		q.AddWithPriority("a", 5)
+		q.AddWithPriority("b", 5)
+		q.AddWithPriority("a", 4)
+		q.Add("a")
+		checkDeliveryOrder(t, q, "a", "b")
+	})
+}
+
+func TestHighestPriorityAddedDuringAttemptWins(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, q *Queue[string]) {
+		q.AddWithPriority("a", 9)
+		mustGetItem(t, q, "a")
+		q.AddWithPriority("a", -1)
+		q.AddWithPriority("a", 2)
+		q.Add("a")
+		q.Done("a")
+		checkEqual(t, "LenByPriority", q.LenByPriority(), map[int]int{2: 1})
+	})
+}
+
+func TestRaisedItemKeepsStarvationProtection(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, q *Queue[string]) {
+		q.AddAll("canceled", "a", "b", "c")
+		q.AddWithPriority("d", 2)
+
+		// Move the oldest items behind "d", in reverse order of age.
+		q.AddWithPriority("b", 2)
+		q.AddWithPriority("a", 1)
+		q.AddWithPriority("a", 2)
+		q.AddWithPriority("canceled", 2)
+		q.Cancel("canceled")
+
+		want := map[string]int{"a": 16, "b": 32, "c": 48, "d": 64}
+		checkEqual(t, "positions", positionsUnderLoad(q, 100), want)
+	})
+}
+
+// Groups. Items are paths, and are grouped by directory.
 
 func TestGroupsAreServedRoundRobin(t *testing.T) {
 	q := Queue[string]{GroupBy: path.Dir}
-	q.AddAll("a/1", "a/2", "a/3", "b/1", "c/1", "c/2")
-	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "a/2", "c/2", "a/3")
+	q.AddAll("a/1", "a/2", "a/3", "b/1", "c/1", "c/2", "b/2")
+	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "a/2", "b/2", "c/2", "a/3")
 }
 
-func TestAddingToGroupKeepsItsPosition(t *testing.T) {
+func TestSmallGroupWaitsOneRoundWhateverTheBacklog(t *testing.T) {
+	const busyGroups, backlog, samples = 5, 1000, 200
 	q := Queue[string]{GroupBy: path.Dir}
-	q.AddAll("a/1", "b/1", "c/1", "b/2")
-	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "b/2")
+	for i := range busyGroups * backlog {
+		q.Add(fmt.Sprintf("%d/%d", i/backlog, i))
+	}
+
+	waits := make([]float64, samples)
+	for i := range waits {
+		// Arrive at a random point in the round.
+		for range rand.IntN(busyGroups) {
+			completeNext(&q)
+		}
+		q.Add("small/1")
+		for completeNext(&q) != "small/1" {
+			waits[i]++
+		}
+	}
+
+	got := stats.Quantiles(waits, 0, 0.5, 1)
+	want := []float64{busyGroups, busyGroups, busyGroups}
+	checkEqual(t, "minimum, median and maximum wait in deliveries", got, want)
 }
 
 func TestPriorityComesBeforeRoundRobin(t *testing.T) {
@@ -81,55 +159,52 @@ func TestLowPriorityDoesNotStarveInAnyGroup(t *testing.T) {
 	checkEqual(t, "positions", positionsUnderLoad(&q, 100), want)
 }
 
-func TestGroupsGetEqualSharesDespiteUnequalBacklogs(t *testing.T) {
-	const numGroups, share = 20, 25
+func TestGroupByRunsOnlyWhileAdding(t *testing.T) {
+	for name, add := range addMethods[string]() {
+		runInBubble(t, name, func(t *testing.T) {
+			var q RateLimitingQueue[string]
+			calls := 0
+			q.GroupBy = func(item string) string {
+				calls++
+				return item
+			}
 
-	// Group g has g times the backlog of group 1.
-	var items []string
-	for g := 1; g <= numGroups; g++ {
-		for i := range g * share {
-			items = append(items, fmt.Sprintf("%d/%d", g, i))
-		}
-	}
-	rand.Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
-	q := Queue[string]{GroupBy: path.Dir}
-	q.AddAll(items...)
+			add(&q, "a")
+			checkEqual(t, "calls after adding", calls, 1)
 
-	served := make(map[string]float64)
-	for range numGroups * share {
-		served[path.Dir(completeNext(&q))]++
-	}
-
-	// Round robin is exact, whatever the order of arrival.
-	mean, stdDev := stats.MeanAndStdDev(slices.Collect(maps.Values(served)))
-	if mean != share || stdDev != 0 {
-		t.Errorf("deliveries per group = %v ± %v, want %d ± 0", mean, stdDev, share)
-	}
-}
-
-func TestSmallGroupWaitsOneRoundWhateverTheBacklog(t *testing.T) {
-	const busyGroups, backlog, samples = 5, 1000, 200
-	q := Queue[string]{GroupBy: path.Dir}
-	for i := range busyGroups * backlog {
-		q.Add(fmt.Sprintf("%d/%d", i/backlog, i))
-	}
-
-	waits := make([]float64, samples)
-	for i := range waits {
-		// Arrive at a random point in the round.
-		for range rand.IntN(busyGroups) {
 			completeNext(&q)
-		}
-		q.Add("small/1")
-		for completeNext(&q) != "small/1" {
-			waits[i]++
-		}
+			checkEqual(t, "calls after delivery", calls, 1)
+		})
 	}
-
-	got := stats.Quantiles(waits, 0, 0.5, 1)
-	want := []float64{busyGroups, busyGroups, busyGroups}
-	checkEqual(t, "minimum, median and maximum wait in deliveries", got, want)
 }
+
+func TestGroupByPanicLeavesQueueUnchanged(t *testing.T) {
+	methods := addMethods[string]()
+	methods["AddAll after a valid item"] = func(q *RateLimitingQueue[string], item string) {
+		q.AddAll("valid", item)
+	}
+	for name, add := range methods {
+		runInBubble(t, name, func(t *testing.T) {
+			q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Second)}
+			q.GroupBy = func(item string) string {
+				if item == "invalid" {
+					panic("no group")
+				}
+				return item
+			}
+			q.Add("ready")
+			before := q.Stats()
+
+			checkEqual(t, "panic value", panicValue(func() { add(&q, "invalid") }), "no group")
+
+			checkEqual(t, "Stats", q.Stats(), before)
+			checkEqual(t, "NumRequeues", q.NumRequeues("invalid"), 0)
+			checkTimeline(t, &q, dequeued{Item: "ready", At: 0})
+		})
+	}
+}
+
+// MaxPerGroup.
 
 func TestGroupsHaveNoLimitByDefault(t *testing.T) {
 	q := Queue[string]{GroupBy: path.Dir}
@@ -157,31 +232,6 @@ func TestGroupAtLimitIsSkipped(t *testing.T) {
 	checkNoDelivery(t, &q)
 }
 
-func TestEmptyStringIsAGroup(t *testing.T) {
-	q := Queue[string]{GroupBy: func(string) string { return "" }, MaxPerGroup: 1}
-	addAndGet(t, &q, "a")
-	q.Add("b")
-	checkNoDelivery(t, &q)
-}
-
-func TestGroupLimitAppliesToEveryAddMethod(t *testing.T) {
-	for name, add := range addMethods[string]() {
-		runInBubble(t, name, func(t *testing.T) {
-			var q RateLimitingQueue[string]
-			q.GroupBy = path.Dir
-			q.MaxPerGroup = 1
-			addAndGet(t, &q, "a/1")
-
-			add(&q, "a/2")
-			advanceTime(time.Second)
-			checkNoDelivery(t, &q)
-
-			q.Done("a/1")
-			checkDeliveryOrder(t, &q, "a/2")
-		})
-	}
-}
-
 func TestGroupAtLimitOccupiesNoWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := Queue[string]{GroupBy: path.Dir, MaxPerGroup: 1}
@@ -199,6 +249,13 @@ func TestGroupAtLimitOccupiesNoWorker(t *testing.T) {
 		synctest.Wait()
 		checkProcessingItems(t, &q, "b/1", "a/2")
 	})
+}
+
+func TestEmptyStringIsAGroup(t *testing.T) {
+	q := Queue[string]{GroupBy: func(string) string { return "" }, MaxPerGroup: 1}
+	addAndGet(t, &q, "a")
+	q.Add("b")
+	checkNoDelivery(t, &q)
 }
 
 func TestOnlyMatchingDoneFreesGroupSlot(t *testing.T) {
@@ -250,47 +307,30 @@ func TestShutDownStillDeliversGroupAtLimit(t *testing.T) {
 	})
 }
 
-func TestGroupByPanicLeavesQueueUnchanged(t *testing.T) {
-	methods := addMethods[string]()
-	methods["AddAll after a valid item"] = func(q *RateLimitingQueue[string], item string) {
-		q.AddAll("valid", item)
+// Helpers.
+
+// forEachGrouping runs f with three queues that must order priorities alike.
+func forEachGrouping(t *testing.T, f func(t *testing.T, q *Queue[string])) {
+	groupings := map[string]func(string) string{
+		"no groups":      nil,
+		"one group":      func(string) string { return "all" },
+		"group per item": func(item string) string { return item },
 	}
-	for name, add := range methods {
-		runInBubble(t, name, func(t *testing.T) {
-			q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Second)}
-			q.GroupBy = func(item string) string {
-				if item == "invalid" {
-					panic("no group")
-				}
-				return item
-			}
-			q.Add("ready")
-			before := q.Stats()
-
-			checkEqual(t, "panic value", panicValue(func() { add(&q, "invalid") }), "no group")
-
-			checkEqual(t, "Stats", q.Stats(), before)
-			checkEqual(t, "NumRequeues", q.NumRequeues("invalid"), 0)
-			checkTimeline(t, &q, dequeued{Item: "ready", At: 0})
-		})
+	for name, groupBy := range groupings {
+		t.Run(name, func(t *testing.T) { f(t, &Queue[string]{GroupBy: groupBy}) })
 	}
 }
 
-func TestGroupByRunsOnlyWhileAdding(t *testing.T) {
-	for name, add := range addMethods[string]() {
-		runInBubble(t, name, func(t *testing.T) {
-			var q RateLimitingQueue[string]
-			calls := 0
-			q.GroupBy = func(item string) string {
-				calls++
-				return item
-			}
-
-			add(&q, "a")
-			checkEqual(t, "calls after adding", calls, 1)
-
-			completeNext(&q)
-			checkEqual(t, "calls after delivery", calls, 1)
-		})
+// positionsUnderLoad makes n deliveries, adding an item of the highest priority
+// before each. It returns the 1-based positions of the other items delivered.
+func positionsUnderLoad(q *Queue[string], n int) map[string]int {
+	const prefix = "urgent/"
+	positions := make(map[string]int)
+	for i := 1; i <= n; i++ {
+		q.AddWithPriority(fmt.Sprint(prefix, i), math.MaxInt)
+		if item := completeNext(q); !strings.HasPrefix(item, prefix) {
+			positions[item] = i
+		}
 	}
+	return positions
 }

@@ -15,77 +15,7 @@ import (
 	"time"
 )
 
-// A sourceCall describes how one call to a Source behaves.
-type sourceCall struct {
-	listTime  time.Duration // time until the list is delivered or fails
-	lists     bool          // whether Replace is called
-	watchTime time.Duration // further time until the call returns
-	err       error
-}
-
-// A sourceTrace records how an Informer reacted to a series of sourceCalls.
-type sourceTrace struct {
-	delays []time.Duration // from the end of each call to the start of the next
-	errs   []error         // arguments of OnError
-	log    []string
-}
-
-// traceSource runs an Informer that polls hourly, until its Source has made the
-// given calls. It must be called in a synctest bubble.
-func traceSource(t *testing.T, calls ...sourceCall) sourceTrace {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-
-	var trace sourceTrace
-	var lastEnd time.Time
-	inf := NewInformer(revisionKey, func(_ context.Context, sink Sink[revision]) error {
-		if !lastEnd.IsZero() {
-			trace.delays = append(trace.delays, time.Since(lastEnd))
-		}
-		if len(calls) == 0 {
-			cancel()
-			return nil
-		}
-		call := calls[0]
-		calls = calls[1:]
-
-		time.Sleep(call.listTime)
-		if call.lists {
-			sink.Replace([]revision{a1})
-		}
-		time.Sleep(call.watchTime)
-		lastEnd = time.Now()
-		return call.err
-	})
-
-	var logs logRecorder
-	inf.Logger = logs.logger()
-	inf.Interval = time.Hour
-	inf.OnError = func(err error) { trace.errs = append(trace.errs, err) }
-	checkErrorIs(t, "Run()", inf.Run(ctx), context.Canceled)
-
-	trace.log = logs.lines()
-	return trace
-}
-
-// checkSourceBackoff reports an error unless got is nominal plus a jitter of up
-// to 50%.
-func checkSourceBackoff(t *testing.T, got, nominal time.Duration) {
-	t.Helper()
-	if limit := nominal + nominal/2; got < nominal || got > limit {
-		t.Errorf("backoff = %v, want %v to %v", got, nominal, limit)
-	}
-}
-
-func TestListSourceDiscardsPartialList(t *testing.T) {
-	source := ListSource(func(context.Context) ([]revision, error) {
-		return []revision{a2}, errTest
-	})
-	s := newRevisionStore(a1, b1)
-	checkErrorIs(t, "source()", source(t.Context(), s), errTest)
-	checkStoreContents(t, s, a1, b1)
-}
+// Listing.
 
 func TestSourceIsPolledAtInterval(t *testing.T) {
 	tests := []struct {
@@ -115,6 +45,45 @@ func TestSourceIsPolledAtInterval(t *testing.T) {
 		})
 	}
 }
+
+func TestListSourceDiscardsPartialList(t *testing.T) {
+	source := ListSource(func(context.Context) ([]revision, error) {
+		return []revision{a2}, errTest
+	})
+	s := newRevisionStore(a1, b1)
+	checkErrorIs(t, "source()", source(t.Context(), s), errTest)
+	checkStoreContents(t, s, a1, b1)
+}
+
+func TestSourceMayOmitListAfterTheFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		trace := traceSource(t, sourceCall{}, sourceCall{lists: true}, sourceCall{})
+
+		checkEqual(t, "calls to OnError", len(trace.errs), 1)
+		checkErrorIs(t, "reported error", errors.Join(trace.errs...), errNoList)
+		checkEqual(t, "delay after last call", trace.delays[2], time.Hour)
+	})
+}
+
+func TestChangesBeforeInitialListDoNotResumeQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		inf := newWatchInformer()
+		inf.Feed(&q)
+		sink := inf.start(t.Context())
+
+		sink.Add(a1)
+		sink.Update(a2)
+		synctest.Wait()
+		checkEqual(t, "Stats() before the list", q.Stats(), Stats{Paused: true})
+
+		sink.Replace([]revision{a2, b1})
+		synctest.Wait()
+		checkEqual(t, "Stats() after the list", q.Stats(), Stats{Ready: 2, Adds: 2})
+	})
+}
+
+// Failures.
 
 func TestSourceBackoffGrowsToOneMinute(t *testing.T) {
 	failures := map[string]sourceCall{
@@ -163,16 +132,6 @@ func TestSourceBackoffResetsAfterSuccessfulPoll(t *testing.T) {
 
 		checkEqual(t, "delay after success", trace.delays[2], time.Hour)
 		checkSourceBackoff(t, trace.delays[3], time.Second)
-	})
-}
-
-func TestSourceMayOmitListAfterTheFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		trace := traceSource(t, sourceCall{}, sourceCall{lists: true}, sourceCall{})
-
-		checkEqual(t, "calls to OnError", len(trace.errs), 1)
-		checkErrorIs(t, "reported error", errors.Join(trace.errs...), errNoList)
-		checkEqual(t, "delay after last call", trace.delays[2], time.Hour)
 	})
 }
 
@@ -299,6 +258,8 @@ func TestSourceGoexitEndsRun(t *testing.T) {
 	})
 }
 
+// Logging.
+
 func TestSourceFailureAndRecoveryAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const (
@@ -365,20 +326,67 @@ func TestSourceFailureGoesToDefaultLogger(t *testing.T) {
 	})
 }
 
-func TestChangesBeforeInitialListDoNotResumeQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q Queue[string]
-		inf := newWatchInformer()
-		inf.Feed(&q)
-		sink := inf.start(t.Context())
+// Helpers.
 
-		sink.Add(a1)
-		sink.Update(a2)
-		synctest.Wait()
-		checkEqual(t, "Stats() before the list", q.Stats(), Stats{Paused: true})
+// A sourceCall describes how one call to a Source behaves.
+type sourceCall struct {
+	listTime  time.Duration // time until the list is delivered or fails
+	lists     bool          // whether Replace is called
+	watchTime time.Duration // further time until the call returns
+	err       error
+}
 
-		sink.Replace([]revision{a2, b1})
-		synctest.Wait()
-		checkEqual(t, "Stats() after the list", q.Stats(), Stats{Ready: 2, Adds: 2})
+// A sourceTrace records how an Informer reacted to a series of sourceCalls.
+type sourceTrace struct {
+	delays []time.Duration // from the end of each call to the start of the next
+	errs   []error         // arguments of OnError
+	log    []string
+}
+
+// traceSource runs an Informer that polls hourly, until its Source has made the
+// given calls. It must be called in a synctest bubble.
+func traceSource(t *testing.T, calls ...sourceCall) sourceTrace {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	var trace sourceTrace
+	var lastEnd time.Time
+	inf := NewInformer(revisionKey, func(_ context.Context, sink Sink[revision]) error {
+		if !lastEnd.IsZero() {
+			trace.delays = append(trace.delays, time.Since(lastEnd))
+		}
+		if len(calls) == 0 {
+			cancel()
+			return nil
+		}
+		call := calls[0]
+		calls = calls[1:]
+
+		time.Sleep(call.listTime)
+		if call.lists {
+			sink.Replace([]revision{a1})
+		}
+		time.Sleep(call.watchTime)
+		lastEnd = time.Now()
+		return call.err
 	})
+
+	var logs logRecorder
+	inf.Logger = logs.logger()
+	inf.Interval = time.Hour
+	inf.OnError = func(err error) { trace.errs = append(trace.errs, err) }
+	checkErrorIs(t, "Run()", inf.Run(ctx), context.Canceled)
+
+	trace.log = logs.lines()
+	return trace
+}
+
+// checkSourceBackoff reports an error unless got is nominal plus a jitter of up
+// to 50%.
+func checkSourceBackoff(t *testing.T, got, nominal time.Duration) {
+	t.Helper()
+	if limit := nominal + nominal/2; got < nominal || got > limit {
+		t.Errorf("backoff = %v, want %v to %v", got, nominal, limit)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,8 @@ import (
 
 	"golang.org/x/time/rate"
 )
+
+// Running.
 
 func TestRunnerLimitsConcurrencyToWorkers(t *testing.T) {
 	tests := []struct {
@@ -30,6 +33,7 @@ func TestRunnerLimitsConcurrencyToWorkers(t *testing.T) {
 			r := newTestRunner("a", "b", "c")
 			r.Process = backend.call
 			r.Workers = tt.workers
+			r.BatchSize = 10 // has no effect on Process
 
 			runToSuccess(t, r)
 			checkEqual(t, "call times", backend.starts, tt.wantStarts)
@@ -102,191 +106,6 @@ func TestRunnersCanShareAQueue(t *testing.T) {
 	})
 }
 
-func TestRunnerCallbacksMayUseTheQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner[string]()
-		q := r.Queue
-		useQueue := func() {
-			resume := q.Pause()
-			defer resume()
-			q.Add("b")
-			q.AddAfter("b", time.Second)
-			q.AddRateLimited("b")
-			q.Debounce("b", time.Second, 0)
-			q.Forget("b")
-			q.Cancel("b")
-			q.Done("b")
-			q.Snapshot()
-			q.Stats()
-		}
-		q.OnGet = func(string, time.Duration) { useQueue() }
-		q.OnDone = func(string, time.Duration) { useQueue() }
-		r.OnFailure = func(Failure[string]) { useQueue() }
-		r.Process = func(context.Context, string) error {
-			useQueue()
-			return errTest
-		}
-		r.MaxAttempts = 2
-		q.Add("a")
-
-		runAndStopAfter(t, r, time.Hour)
-		checkEqual(t, "Completed", q.Stats().Completed, 2)
-		checkEqual(t, "Discarded", q.Stats().Discarded, 1)
-	})
-}
-
-func TestRunnerCallsOnGetAndOnDoneForEveryAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{latency: 3 * time.Second, results: []error{errTest}}
-		r := newTestRunner[string]()
-		r.Process = backend.call
-		var waited, worked []time.Duration
-		r.Queue.OnGet = func(_ string, d time.Duration) { waited = append(waited, d) }
-		r.Queue.OnDone = func(_ string, d time.Duration) { worked = append(worked, d) }
-		r.Queue.AddAll("a", "b")
-
-		// The retry of a is ready at 4s, but b occupies the worker until 6s.
-		runToSuccess(t, r)
-		checkEqual(t, "times passed to OnGet", waited, atSeconds(0, 3, 2))
-		checkEqual(t, "times passed to OnDone", worked, atSeconds(3, 3, 3))
-	})
-}
-
-// Code that is ported from client-go tends to keep its deferred call to Done.
-func TestRunnerIgnoresDoneFromProcess(t *testing.T) {
-	tests := []struct {
-		name   string
-		result error
-	}{
-		{name: "ordinary error", result: errTest},
-		{name: "RetryAfter", result: RetryAfter(time.Second, nil)},
-		{name: "RequeueAfter", result: RequeueAfter(time.Second)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			backend := fakeBackend[string]{results: []error{tt.result}}
-			r := newTestRunner("a")
-			r.Process = func(ctx context.Context, item string) error {
-				defer r.Queue.Done(item)
-				return backend.call(ctx, item)
-			}
-
-			runAndStopAfter(t, r, time.Hour)
-			checkEqual(t, "call times", backend.starts, atSeconds(0, 1))
-			checkEqual(t, "UnmatchedDones", r.Queue.Stats().UnmatchedDones, 2)
-		})
-	}
-}
-
-func TestRunnerKeepsItemDespiteDoneFromElsewhere(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{latency: 10 * time.Second}
-		r := newTestRunner("a")
-		r.Process = backend.call
-		r.Workers = 2
-		time.AfterFunc(time.Second, func() {
-			r.Queue.Done("a")
-			r.Queue.Add("a")
-		})
-
-		runToSuccess(t, r)
-		checkEqual(t, "call times", backend.starts, atSeconds(0, 10))
-	})
-}
-
-func TestTimeoutCancelsEachCall(t *testing.T) {
-	tests := []struct {
-		name     string
-		timeout  time.Duration
-		wantEnds []time.Duration
-		wantErr  error
-	}{
-		{
-			name:     "exceeded",
-			timeout:  3 * time.Second,
-			wantEnds: atSeconds(3, 6),
-			wantErr:  context.DeadlineExceeded,
-		},
-		{name: "zero", timeout: 0, wantEnds: atSeconds(10, 20)},
-		{name: "minimum", timeout: math.MinInt64, wantEnds: atSeconds(10, 20)},
-		{name: "maximum", timeout: math.MaxInt64, wantEnds: atSeconds(10, 20)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			r := newTestRunner("a", "b")
-			r.Timeout = tt.timeout
-			var ends []time.Duration
-			r.Process = func(ctx context.Context, _ string) error {
-				sleep(ctx, 10*time.Second)
-				ends = append(ends, elapsed())
-				if err := context.Cause(ctx); !errors.Is(err, tt.wantErr) {
-					t.Errorf("cause of the call's context = %v, want %v", err, tt.wantErr)
-				}
-				return nil
-			}
-
-			runToSuccess(t, r)
-			checkEqual(t, "end times", ends, tt.wantEnds)
-		})
-	}
-}
-
-func TestTimeoutDoesNotOverrideTheResult(t *testing.T) {
-	tests := []struct {
-		name       string
-		result     error
-		wantStarts []time.Duration
-	}{
-		{name: "success", result: nil, wantStarts: atSeconds(0)},
-		{name: "ordinary error", result: context.DeadlineExceeded, wantStarts: atSeconds(0, 11)},
-		{name: "RetryAfter", result: RetryAfter(time.Minute, nil), wantStarts: atSeconds(0, 70)},
-		{name: "Terminal", result: Terminal(errTest), wantStarts: atSeconds(0)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			backend := fakeBackend[string]{latency: 10 * time.Second, results: []error{tt.result}}
-			r := newTestRunner("a")
-			r.Process = backend.call
-			r.Workers = 2
-			r.Timeout = time.Second
-
-			runAndStopAfter(t, r, time.Hour)
-			checkEqual(t, "call times", backend.starts, tt.wantStarts)
-		})
-	}
-}
-
-func TestRunnerSteadyCycleDoesNotAllocate(t *testing.T) {
-	tests := []struct {
-		name    string
-		workers int
-		burst   int
-	}{
-		{name: "idle worker", workers: 1, burst: 1},
-		{name: "busy worker", workers: 1, burst: 16},
-		{name: "many workers", workers: 8, burst: 16},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			r := newTestRunner[int]()
-			r.Process = alwaysReturn[int](nil)
-			r.Workers = tt.workers
-			go runUntilShutDown(t, r)
-
-			items := numberedItems(tt.burst)
-			allocs := testing.AllocsPerRun(500, func() {
-				r.Queue.AddAll(items...)
-				synctest.Wait()
-			})
-			checkEqual(t, "allocations per burst", allocs, 0)
-			checkEqual(t, "Deduplicated", r.Queue.Stats().Deduplicated, 0)
-
-			r.Queue.ShutDown()
-			synctest.Wait()
-		})
-	}
-}
-
 func TestInvalidRunnerPanicsBeforeStarting(t *testing.T) {
 	type runner = Runner[string]
 	tests := []struct {
@@ -335,34 +154,9 @@ func TestInvalidRunnerPanicsBeforeStarting(t *testing.T) {
 			want:         "never grants a token",
 		},
 		{
-			name:         "negative burst",
-			misconfigure: func(r *runner) { r.RateLimit.SetBurst(-1) },
-			want:         "never grants a token",
-		},
-		{
-			name:         "zero rate",
-			misconfigure: func(r *runner) { r.RateLimit.SetLimit(0) },
-			want:         "never grants a token",
-		},
-		{
-			name:         "negative rate",
-			misconfigure: func(r *runner) { r.RateLimit.SetLimit(-1) },
-			want:         "never grants a token",
-		},
-		{
-			name:         "NaN rate",
-			misconfigure: func(r *runner) { r.RateLimit.SetLimit(rate.Limit(math.NaN())) },
-			want:         "never grants a token",
-		},
-		{
 			name:         "nil informer",
 			misconfigure: func(r *runner) { r.Informers = append(r.Informers, nil) },
 			want:         "nil informer",
-		},
-		{
-			name:         "negative MaxPerGroup",
-			misconfigure: func(r *runner) { r.Queue.MaxPerGroup = -1 },
-			want:         "negative MaxPerGroup",
 		},
 		{
 			name:         "MaxPerGroup without GroupBy",
@@ -398,4 +192,702 @@ func TestRunnerPanicsOnNilContext(t *testing.T) {
 	checkPanics(t, "nil context", func() { r.Run(ctx) })
 	checkPanics(t, "nil context", func() { r.RunUntilIdle(ctx) })
 	checkEqual(t, "Stats", r.Queue.Stats(), Stats{Ready: 1, Adds: 1})
+}
+
+// Stopping.
+
+// Each call takes two seconds. After one, the run is canceled or the queue is
+// shut down.
+func TestStoppingRunnerCompletesAttemptInFlight(t *testing.T) {
+	discarded := []Failure[string]{{Item: "a", Err: errTest, Attempt: 1, Discarded: true}}
+	retried := []Failure[string]{{Item: "a", Err: errTest, Attempt: 1, RetryIn: time.Second}}
+	notRetried := []Failure[string]{{Item: "a", Err: errTest, Attempt: 1}}
+	tests := []struct {
+		name           string
+		result         error
+		panics         bool
+		wantRemaining  []string
+		wantIfCanceled []Failure[string]
+		wantIfShutDown []Failure[string]
+	}{
+		{name: "success"},
+		{name: "RequeueAfter", result: RequeueAfter(time.Hour)},
+		{name: "immediate RequeueAfter", result: RequeueAfter(0), wantRemaining: []string{"a"}},
+		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest), wantRemaining: []string{"a"}},
+		{
+			name:           "ordinary error",
+			result:         errTest,
+			wantRemaining:  []string{"a"},
+			wantIfShutDown: notRetried,
+		},
+		{
+			name:           "panic",
+			panics:         true,
+			wantRemaining:  []string{"a"},
+			wantIfCanceled: retried,
+			wantIfShutDown: notRetried,
+		},
+		{
+			name:           "Terminal",
+			result:         Terminal(errTest),
+			wantIfCanceled: discarded,
+			wantIfShutDown: discarded,
+		},
+	}
+	for _, tt := range tests {
+		process := func(context.Context, string) error {
+			time.Sleep(2 * time.Second)
+			if tt.panics {
+				panic(errTest)
+			}
+			return tt.result
+		}
+		runInBubble(t, tt.name+" after cancellation", func(t *testing.T) {
+			r := newTestRunner("a")
+			r.Process = process
+			failures := recordFailures(r)
+
+			runAndStopAfter(t, r, time.Second)
+			checkEqual(t, "end of the run", elapsed(), 2*time.Second)
+			checkFailures(t, failures(), tt.wantIfCanceled)
+			checkEqual(t, "Drain", r.Queue.Drain(canceledContext()), tt.wantRemaining)
+		})
+		runInBubble(t, tt.name+" after ShutDown", func(t *testing.T) {
+			r := newTestRunner("a")
+			r.Process = process
+			failures := recordFailures(r)
+			time.AfterFunc(time.Second, r.Queue.ShutDown)
+
+			runUntilShutDown(t, r)
+			checkEqual(t, "end of the run", elapsed(), 2*time.Second)
+			checkFailures(t, failures(), tt.wantIfShutDown)
+			checkEqual(t, "Drain", r.Queue.Drain(canceledContext()), tt.wantRemaining)
+		})
+	}
+}
+
+// The run is canceled at 1s. A call takes ten seconds unless it is canceled.
+func TestGracePeriodDelaysCancellationOfCalls(t *testing.T) {
+	tests := []struct {
+		name      string
+		grace     time.Duration
+		wantEnd   time.Duration
+		wantCause error
+	}{
+		{name: "zero", grace: 0, wantEnd: time.Second, wantCause: errStopped},
+		{name: "minimum", grace: math.MinInt64, wantEnd: time.Second, wantCause: errStopped},
+		{name: "short", grace: 5 * time.Second, wantEnd: 6 * time.Second, wantCause: errStopped},
+		{name: "long", grace: time.Minute, wantEnd: 10 * time.Second},
+		{name: "maximum", grace: math.MaxInt64, wantEnd: 10 * time.Second},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestRunner("a", "b", "c")
+			r.Workers = 2
+			r.GracePeriod = tt.grace
+			r.Process = func(ctx context.Context, _ string) error {
+				sleep(ctx, 10*time.Second)
+				if got := context.Cause(ctx); got != tt.wantCause {
+					t.Errorf("cause of the call's context = %v, want %v", got, tt.wantCause)
+				}
+				return nil
+			}
+
+			runAndStopAfter(t, r, time.Second)
+			checkEqual(t, "end of the run", elapsed(), tt.wantEnd)
+			checkEqual(t, "Drain", r.Queue.Drain(canceledContext()), []string{"c"})
+		})
+	}
+}
+
+func TestRunnerStartsNoCallOnceCanceled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner[string]()
+		r.Process = backend.call
+		r.GracePeriod = time.Minute
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		r.Queue.OnGet = func(string, time.Duration) { cancel() }
+		r.Queue.Add("a")
+
+		// The first run is canceled after it has dequeued the item, and the second
+		// before it starts.
+		for range 2 {
+			if err := r.Run(ctx); err != context.Canceled {
+				t.Errorf("Run() = %v, want %v", err, context.Canceled)
+			}
+			checkEqual(t, "items", backend.args, nil)
+			checkEqual(t, "Len", r.Queue.Len(), 1)
+		}
+	})
+}
+
+// The first run is canceled during the second attempt, which lasts from 3s to 5s.
+func TestNextRunKeepsFailuresAndDelays(t *testing.T) {
+	tests := []struct {
+		name       string
+		second     error
+		wantStarts []time.Duration
+	}{
+		{name: "ordinary error", second: errTest, wantStarts: atSeconds(0, 3, 5, 9)},
+		{
+			name:       "RetryAfter",
+			second:     RetryAfter(time.Minute, errTest),
+			wantStarts: atSeconds(0, 3, 65, 69),
+		},
+		{
+			name:       "both",
+			second:     errors.Join(errTest, RetryAfter(time.Minute, nil)),
+			wantStarts: atSeconds(0, 3, 65, 69),
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{
+				latency: 2 * time.Second,
+				results: []error{errTest, tt.second, errDiskFull},
+			}
+			r := newTestRunner("a")
+			r.Process = backend.call
+			failures := recordFailures(r)
+
+			runAndStopAfter(t, r, 4*time.Second)
+			runToSuccess(t, r)
+			checkEqual(t, "call times", backend.starts, tt.wantStarts)
+			checkFailures(t, failures(), []Failure[string]{
+				{Item: "a", Err: errTest, Attempt: 1, RetryIn: time.Second},
+				{Item: "a", Err: errDiskFull, Attempt: 2, RetryIn: 2 * time.Second},
+			})
+		})
+	}
+}
+
+func TestMarkerInCancellationCauseDoesNotApplyToItems(t *testing.T) {
+	causes := map[string]error{
+		"Terminal":     Terminal(errTest),
+		"RetryAfter":   RetryAfter(time.Hour, errTest),
+		"RequeueAfter": RequeueAfter(time.Hour),
+	}
+	for name, cause := range causes {
+		runInBubble(t, name, func(t *testing.T) {
+			r := newTestRunner("a")
+			r.Process = func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				return context.Cause(ctx)
+			}
+			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, cause)
+			defer cancel()
+
+			checkErrorIs(t, "Run()", r.Run(ctx), cause)
+			checkEqual(t, "ready items", r.Queue.Snapshot().Ready, []string{"a"})
+		})
+	}
+}
+
+func TestRunnerProcessesDirtyItemsAfterShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: 2 * time.Second}
+		r := newTestRunner("a", "b")
+		r.Process = backend.call
+		time.AfterFunc(time.Second, func() {
+			r.Queue.Add("a")
+			r.Queue.ShutDown()
+			r.Queue.Add("rejected")
+		})
+
+		runUntilShutDown(t, r)
+		checkEqual(t, "items", backend.args, []string{"a", "b", "a"})
+	})
+}
+
+func TestRunnerWaitsForPauseAfterShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner("a")
+		r.Process = backend.call
+		time.AfterFunc(10*time.Second, r.Queue.Pause())
+		r.Queue.ShutDown()
+
+		runUntilShutDown(t, r)
+		checkEqual(t, "call times", backend.starts, atSeconds(10))
+	})
+}
+
+func TestRunWaitsForOnFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](errTest)
+		r.OnFailure = func(Failure[string]) { time.Sleep(time.Minute) }
+
+		runAndStopAfter(t, r, time.Second)
+		checkEqual(t, "end of the run", elapsed(), time.Minute)
+	})
+}
+
+// Finishing.
+
+func TestDrainWaitsForRunnerRetriesAndFollowUps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{
+			results: []error{errTest, RetryAfter(30*time.Second, errTest), RequeueAfter(time.Hour)},
+		}
+		r := newTestRunner("first stage")
+		r.Workers = 2
+		r.Process = func(ctx context.Context, item string) error {
+			if item == "first stage" {
+				r.Queue.Add("second stage")
+				return nil
+			}
+			return backend.call(ctx, item)
+		}
+		go runUntilShutDown(t, r)
+
+		checkEqual(t, "Drain", r.Queue.Drain(t.Context()), nil)
+		checkEqual(t, "end of Drain", elapsed(), 31*time.Second)
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 31))
+		synctest.Wait()
+	})
+}
+
+func TestRunUntilIdleWaitsForDebounceAndPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner[string]()
+		r.Process = backend.call
+
+		r.Queue.Debounce("a", 5*time.Second, 0)
+		runToSuccess(t, r)
+		checkEqual(t, "call times", backend.starts, atSeconds(5))
+
+		time.AfterFunc(5*time.Second, r.Queue.Pause())
+		runToSuccess(t, r)
+		checkEqual(t, "end of the second run", elapsed(), 10*time.Second)
+	})
+}
+
+func TestRunUntilIdleLeavesScheduledItemsInQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{results: []error{RequeueAfter(time.Hour)}}
+		r := newTestRunner("periodic")
+		r.Process = backend.call
+		r.Queue.AddAfter("scheduled", time.Hour)
+
+		runToSuccess(t, r)
+		checkEqual(t, "end of the run", elapsed(), 0)
+		checkEqual(t, "Scheduled", r.Queue.Stats().Scheduled, 2)
+	})
+}
+
+// An item that is added just as the queue becomes idle must be either finished,
+// retries included, or left untouched for the next run.
+func TestRunUntilIdleNeverAbandonsRetry(t *testing.T) {
+	for range 500 {
+		r := newTestRunner[string]()
+		r.Queue.Limiter = fixedBackoff[string](0)
+		r.Workers = 2
+		var attempts atomic.Int64
+		r.Process = func(context.Context, string) error {
+			if attempts.Add(1)%2 == 1 {
+				return errTest
+			}
+			return nil
+		}
+
+		var producer sync.WaitGroup
+		producer.Go(func() {
+			for range 20 {
+				r.Queue.Add("a")
+				runtime.Gosched()
+			}
+		})
+		runToSuccess(t, r)
+		producer.Wait()
+		if s := r.Queue.Stats(); s.Failing > 0 || s.Succeeded != s.Retries {
+			t.Fatalf("Stats() = %+v, want a success for every retry", s)
+		}
+
+		runToSuccess(t, r)
+		if got := r.Queue.Len(); got != 0 {
+			t.Fatalf("Len() after the second run = %d, want 0", got)
+		}
+	}
+}
+
+func TestQueueIsNotIdleDuringOnFailure(t *testing.T) {
+	tests := []struct {
+		name       string
+		runAndWait func(context.Context, *Runner[string])
+	}{
+		{
+			name:       "RunUntilIdle",
+			runAndWait: func(ctx context.Context, r *Runner[string]) { r.RunUntilIdle(ctx) },
+		},
+		{
+			name: "WaitIdle",
+			runAndWait: func(ctx context.Context, r *Runner[string]) {
+				go r.Run(ctx)
+				r.Queue.WaitIdle(ctx)
+			},
+		},
+		{
+			name: "Drain",
+			runAndWait: func(ctx context.Context, r *Runner[string]) {
+				go r.Run(ctx)
+				r.Queue.Drain(ctx)
+			},
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{results: []error{Terminal(errTest)}}
+			r := newTestRunner("a")
+			r.Process = backend.call
+			r.OnFailure = func(Failure[string]) {
+				time.Sleep(time.Minute)
+				r.Queue.Add("fallback")
+			}
+
+			tt.runAndWait(t.Context(), r)
+			checkEqual(t, "items", backend.args, []string{"a", "fallback"})
+		})
+	}
+}
+
+func TestRunUntilIdleReportsDiscardedItemsInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("c", "a", "b")
+		r.Process = alwaysReturn[string](errTest)
+		r.MaxAttempts = 2
+
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{
+			Failed: []Failure[string]{
+				{Item: "c", Err: errTest, Attempt: 2, Discarded: true},
+				{Item: "a", Err: errTest, Attempt: 2, Discarded: true},
+				{Item: "b", Err: errTest, Attempt: 2, Discarded: true},
+			},
+		})
+		checkEqual(t, "end of the run", elapsed(), time.Second)
+
+		// The next run does not inherit the failures.
+		runToSuccess(t, r)
+	})
+}
+
+func TestRunUntilIdleReportsOnlyLastResultOfItem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("fails twice", "recovers", "fails once")
+		r.MaxAttempts = 1
+		r.Process = func(_ context.Context, item string) error {
+			switch {
+			case elapsed() == 0:
+				return errTest
+			case item == "fails twice":
+				return errDiskFull
+			}
+			return nil
+		}
+		r.OnFailure = func(f Failure[string]) {
+			if f.Item == "fails once" {
+				r.Queue.AddAll("fails twice", "recovers")
+			}
+		}
+
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{
+			Failed: []Failure[string]{
+				{Item: "fails once", Err: errTest, Attempt: 1, Discarded: true},
+				{Item: "fails twice", Err: errDiskFull, Attempt: 1, Discarded: true},
+			},
+		})
+	})
+}
+
+func TestRunUntilIdleReportsWorkLeftByCancellation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("discarded", "postponed", "interrupted", "ready")
+		r.Queue.AddAfter("scheduled", time.Hour)
+		r.Process = func(ctx context.Context, item string) error {
+			switch item {
+			case "discarded":
+				return Terminal(errTest)
+			case "postponed":
+				return RetryAfter(time.Hour, nil)
+			}
+			return blockUntilDone(ctx)
+		}
+
+		checkIncomplete(t, r.RunUntilIdle(stopAfter(t, time.Millisecond)), IncompleteError[string]{
+			Failed:    []Failure[string]{{Item: "discarded", Err: errTest, Attempt: 1, Discarded: true}},
+			Remaining: []string{"interrupted", "postponed", "ready"},
+			Cause:     errStopped,
+		})
+	})
+}
+
+func TestRunUntilIdleReportsRetriesLeftByShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](errTest)
+		time.AfterFunc(time.Hour, r.Queue.ShutDown)
+
+		err := r.RunUntilIdle(t.Context())
+		checkIncomplete(t, err, IncompleteError[string]{Remaining: []string{"a"}, Cause: ErrShutDown})
+		checkEqual(t, "end of the run", elapsed(), time.Hour)
+	})
+}
+
+func TestRunUntilIdleSucceedsIfCancellationCutsNothingShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: 2 * time.Second}
+		r := newTestRunner("a")
+		r.Process = backend.call
+
+		if err := r.RunUntilIdle(stopAfter(t, time.Second)); err != nil {
+			t.Errorf("RunUntilIdle() = %v, want nil", err)
+		}
+	})
+}
+
+// Informers.
+
+func TestRunnerWaitsForAllInformersToSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner("added")
+		r.Process = backend.call
+		desired := informerListingAfter(0, "a", "b")
+		desired.Feed(r.Queue)
+		actual := informerListingAfter(time.Second, "a", "c")
+		actual.Feed(r.Queue)
+		r.Informers = []Runnable{desired, actual, informerListingAfter(30 * time.Second)}
+
+		runToSuccess(t, r)
+		slices.Sort(backend.args)
+		checkEqual(t, "items", backend.args, []string{"a", "added", "b", "c"})
+		checkEqual(t, "call times", backend.starts, atSeconds(30, 30, 30, 30))
+	})
+}
+
+func TestRunnersCanShareInformerThatRunsSeparately(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := informerListingAfter(10*time.Second, "listed")
+		go inf.Run(t.Context())
+
+		var runs sync.WaitGroup
+		for range 2 {
+			runs.Go(func() {
+				var backend fakeBackend[string]
+				r := newTestRunner("added")
+				r.Process = backend.call
+				inf.Feed(r.Queue)
+
+				runToSuccess(t, r)
+				checkEqual(t, "call times", backend.starts, atSeconds(10, 10))
+			})
+		}
+		runs.Wait()
+	})
+}
+
+func TestRunnerStopsInformersAfterLastCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: 10 * time.Second}
+		r := newTestRunner("a")
+		r.Process = backend.call
+		r.GracePeriod = time.Second
+		r.Informers = []Runnable{fakeRunnable{run: func(ctx context.Context) error {
+			<-ctx.Done()
+			checkEqual(t, "time of the informer's cancellation", elapsed(), 10*time.Second)
+			time.Sleep(5 * time.Second)
+			return nil
+		}}}
+
+		runAndStopAfter(t, r, time.Second)
+		checkEqual(t, "end of the run", elapsed(), 15*time.Second)
+	})
+}
+
+func TestRunnerCanBeStoppedBeforeInitialSync(t *testing.T) {
+	tests := []struct {
+		name   string
+		attach func(*Runner[string])
+	}{
+		{
+			name: "own informer",
+			attach: func(r *Runner[string]) {
+				r.Informers = []Runnable{informerListingAfter(time.Hour)}
+			},
+		},
+		{
+			name:   "shared informer",
+			attach: func(r *Runner[string]) { informerListingAfter(time.Hour).Feed(r.Queue) },
+		},
+		{
+			name: "WaitSynced with its own error",
+			attach: func(r *Runner[string]) {
+				waitSynced := func(ctx context.Context) error {
+					<-ctx.Done()
+					return errors.New("cache did not sync")
+				}
+				r.Informers = []Runnable{fakeRunnable{run: blockUntilDone, waitSynced: waitSynced}}
+			},
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name+", ShutDown", func(t *testing.T) {
+			r := newTestRunner("a")
+			r.Process = alwaysReturn[string](nil)
+			tt.attach(r)
+			time.AfterFunc(time.Second, r.Queue.ShutDown)
+
+			runUntilShutDown(t, r)
+			checkEqual(t, "end of the run", elapsed(), time.Second)
+			checkEqual(t, "Drain", r.Queue.Drain(canceledContext()), []string{"a"})
+		})
+		runInBubble(t, tt.name+", canceled with an empty queue", func(t *testing.T) {
+			r := newTestRunner[string]()
+			r.Process = alwaysReturn[string](nil)
+			tt.attach(r)
+
+			err := r.RunUntilIdle(stopAfter(t, time.Second))
+			checkIncomplete(t, err, IncompleteError[string]{Cause: errStopped})
+		})
+	}
+}
+
+func TestShutDownWithDrainKeepsRunnerWaitingForSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner("a")
+		r.Process = backend.call
+		r.Informers = []Runnable{informerListingAfter(10 * time.Second)}
+		time.AfterFunc(time.Second, r.Queue.ShutDownWithDrain)
+
+		runUntilShutDown(t, r)
+		checkEqual(t, "call times", backend.starts, atSeconds(10))
+	})
+}
+
+func TestInformerFailureEndsRun(t *testing.T) {
+	fail := func(context.Context) error { return errTest }
+	exit := func(context.Context) error {
+		runtime.Goexit()
+		return nil
+	}
+	withSource := func(f func(context.Context) error) Runnable {
+		return selfKeyedInformer(func(ctx context.Context, _ Sink[string]) error {
+			return Terminal(f(ctx))
+		})
+	}
+	withHandler := func(f func()) Runnable {
+		inf := informerListingAfter(0, "a")
+		inf.AddHandler(Handler[string, string]{OnAdd: func(string, string, bool) { f() }})
+		return inf
+	}
+	withRun := func(f func(context.Context) error) Runnable {
+		return fakeRunnable{run: f, waitSynced: blockUntilDone}
+	}
+
+	tests := []struct {
+		name     string
+		informer func() Runnable
+		want     error
+	}{
+		{
+			name:     "Terminal from source",
+			informer: func() Runnable { return withSource(fail) },
+			want:     errTest,
+		},
+		{
+			name:     "Goexit in source",
+			informer: func() Runnable { return withSource(exit) },
+			want:     errGoexit,
+		},
+		{
+			name:     "panic in handler",
+			informer: func() Runnable { return withHandler(func() { panic(errTest) }) },
+			want:     errTest,
+		},
+		{
+			name:     "Goexit in handler",
+			informer: func() Runnable { return withHandler(runtime.Goexit) },
+			want:     errGoexit,
+		},
+		{
+			name:     "panic in Run",
+			informer: func() Runnable { return withRun(func(context.Context) error { panic(errTest) }) },
+			want:     errTest,
+		},
+		{
+			name:     "early return from Run",
+			informer: func() Runnable { return withRun(func(context.Context) error { return nil }) },
+			want:     errInformerStopped,
+		},
+		{
+			name:     "error from Run after sync",
+			informer: func() Runnable { return fakeRunnable{run: fail} },
+			want:     errTest,
+		},
+		{
+			name:     "error from WaitSynced",
+			informer: func() Runnable { return fakeRunnable{run: blockUntilDone, waitSynced: fail} },
+			want:     errTest,
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestRunner[string]()
+			r.Process = alwaysReturn[string](nil)
+			log := recordRunnerLog(r)
+
+			// The bubble would report the healthy informer if it kept running.
+			r.Informers = []Runnable{informerListingAfter(0), tt.informer()}
+			if err := r.Run(t.Context()); !errors.Is(err, tt.want) {
+				t.Errorf("Run() = %v, want %v", err, tt.want)
+			}
+			checkEqual(t, "number of log lines", len(log.lines()), 1)
+			if r.Queue.Stats().Paused {
+				t.Error("Paused = true, want false")
+			}
+
+			// The queue is empty, but that does not make the run a success.
+			r.Informers = []Runnable{tt.informer()}
+			checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{Cause: tt.want})
+		})
+	}
+}
+
+// Helpers.
+
+// A fakeRunnable implements Runnable with functions. If waitSynced is nil, it
+// is synced from the start.
+type fakeRunnable struct {
+	run        func(context.Context) error
+	waitSynced func(context.Context) error
+}
+
+func (f fakeRunnable) Run(ctx context.Context) error { return f.run(ctx) }
+
+func (f fakeRunnable) WaitSynced(ctx context.Context) error {
+	if f.waitSynced == nil {
+		return nil
+	}
+	return f.waitSynced(ctx)
+}
+
+// selfKeyedInformer returns a silent Informer whose objects are their own keys.
+func selfKeyedInformer[T comparable](source Source[T]) *Informer[T, T] {
+	inf := NewInformer(func(obj T) T { return obj }, source)
+	inf.Logger = discardLogger
+	return inf
+}
+
+// informerListingAfter returns an Informer whose source lists objs after delay.
+func informerListingAfter(delay time.Duration, objs ...string) *Informer[string, string] {
+	return selfKeyedInformer(func(ctx context.Context, sink Sink[string]) error {
+		if sleep(ctx, delay) {
+			sink.Replace(objs)
+		}
+		return blockUntilDone(ctx)
+	})
 }

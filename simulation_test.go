@@ -1,9 +1,10 @@
-package typedqueue
+package typedqueue_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"example.com/typedqueue"
 )
 
 // This file generates the inputs for property_test.go. It makes calls and
@@ -47,6 +50,24 @@ func simGroup(item int) string {
 	return strconv.Itoa(item % numSimGroups)
 }
 
+var errTest = errors.New("test error")
+
+// elapsed returns the time since the start of the bubble.
+func elapsed() time.Duration {
+	return time.Since(time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC))
+}
+
+// canceledContext returns a context that is already canceled.
+func canceledContext() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+func fixedBackoff(d time.Duration) typedqueue.RateLimiter[int] {
+	return typedqueue.NewItemExponentialFailureRateLimiter[int](d, d)
+}
+
 // repeatActions runs a long random sequence of actions.
 func repeatActions(t *rapid.T, actions map[string]func(*rapid.T)) {
 	for range numSimRounds {
@@ -55,7 +76,7 @@ func repeatActions(t *rapid.T, actions map[string]func(*rapid.T)) {
 }
 
 // requireEqual fails the test case if got and want differ.
-func requireEqual[T any](t *rapid.T, what string, got, want T, opts ...cmp.Option) {
+func requireEqual[T any](t rapid.TB, what string, got, want T, opts ...cmp.Option) {
 	t.Helper()
 	if diff := cmp.Diff(want, got, opts...); diff != "" {
 		t.Fatalf("%s mismatch (-want +got):\n%s", what, diff)
@@ -64,7 +85,7 @@ func requireEqual[T any](t *rapid.T, what string, got, want T, opts ...cmp.Optio
 
 // processNextOrSkip gets an item from q, calls Done and returns the item. It
 // skips the current action if q is empty.
-func processNextOrSkip[T comparable](t *rapid.T, q *Queue[T]) T {
+func processNextOrSkip[T comparable](t *rapid.T, q *typedqueue.Queue[T]) T {
 	if q.Len() == 0 {
 		t.Skip("the queue is empty")
 	}
@@ -149,9 +170,9 @@ func drawSimConfig(t *rapid.T) simConfig {
 
 // A simResult is the record of a simulation.
 type simResult struct {
-	events    []simEvent // in order of occurrence
-	remaining []int      // the result of Drain
-	stats     Stats      // after Drain
+	events    []simEvent       // in order of occurrence
+	remaining []int            // the result of Drain
+	stats     typedqueue.Stats // after Drain
 }
 
 // simulate takes a RateLimitingQueue through its life in virtual time. It first
@@ -188,7 +209,7 @@ func simulate(t *rapid.T, config simConfig) simResult {
 // A simulator makes calls on a queue and records them.
 type simulator struct {
 	config   simConfig
-	queue    RateLimitingQueue[int]
+	queue    typedqueue.RateLimitingQueue[int]
 	events   []simEvent
 	inFlight map[int]*simAttempt
 	started  chan *simAttempt // a Runner's attempts that are not recorded yet
@@ -213,7 +234,7 @@ func newSimulator(config simConfig) *simulator {
 		inFlight: make(map[int]*simAttempt),
 		started:  make(chan *simAttempt, maxSimWorkers),
 	}
-	s.queue.Limiter = fixedBackoff[int](config.backoff)
+	s.queue.Limiter = fixedBackoff(config.backoff)
 	s.queue.MinInterval = config.minInterval
 	s.queue.RetryOnAdd = config.retryOnAdd
 	if config.grouped {
@@ -342,7 +363,7 @@ func (s *simulator) done(t *rapid.T) {
 	item := s.drawInFlight(t)
 	var err error
 	if s.config.useRunner && rapid.Bool().Draw(t, "terminal") {
-		err = Terminal(errTest)
+		err = typedqueue.Terminal(errTest)
 	}
 	s.endAttempt(item, err)
 }
@@ -352,7 +373,7 @@ func (s *simulator) fail(t *rapid.T) {
 	item := s.drawInFlight(t)
 	err := errTest
 	if s.config.useRunner && rapid.Bool().Draw(t, "postpone") {
-		err = RetryAfter(s.config.backoff, errTest)
+		err = typedqueue.RetryAfter(s.config.backoff, errTest)
 	}
 	s.recordRetry(item)
 	s.endAttempt(item, err)
@@ -424,10 +445,10 @@ func (s *simulator) settle(t *rapid.T) {
 
 // startRunner starts a Runner whose calls last until endAttempt.
 func (s *simulator) startRunner(t *rapid.T) (stop func()) {
-	r := Runner[int]{
+	r := typedqueue.Runner[int]{
 		Queue:   &s.queue,
 		Workers: rapid.IntRange(1, maxSimWorkers).Draw(t, "Workers"),
-		Logger:  discardLogger,
+		Logger:  slog.New(slog.DiscardHandler),
 		Process: func(ctx context.Context, item int) error {
 			a := newSimAttempt(item)
 			s.started <- a
@@ -458,12 +479,12 @@ func (o simObject) key() int { return o.Key }
 
 // A simSource is a collection that reports its changes to a DeltaFIFO.
 type simSource struct {
-	queue       *DeltaFIFO[int, simObject]
+	queue       *typedqueue.DeltaFIFO[int, simObject]
 	objects     map[int]simObject
 	lastVersion int
 }
 
-func newSimSource(q *DeltaFIFO[int, simObject]) *simSource {
+func newSimSource(q *typedqueue.DeltaFIFO[int, simObject]) *simSource {
 	return &simSource{queue: q, objects: make(map[int]simObject)}
 }
 
@@ -504,12 +525,12 @@ func (s *simSource) write(t *rapid.T) {
 
 // popWhileWriting calls Pop, and writes to the queue during the attempt. The
 // attempt may fail instead of calling process.
-func (s *simSource) popWhileWriting(t *rapid.T, process func(int, Deltas[simObject], bool) error) {
+func (s *simSource) popWhileWriting(t *rapid.T, process func(int, typedqueue.Deltas[simObject], bool) error) {
 	if s.queue.Len() == 0 {
 		t.Skip("the queue is empty")
 	}
 	fail := rapid.Bool().Draw(t, "fail")
-	err := s.queue.Pop(t.Context(), func(key int, deltas Deltas[simObject], initial bool) error {
+	err := s.queue.Pop(t.Context(), func(key int, deltas typedqueue.Deltas[simObject], initial bool) error {
 		s.write(t)
 		if fail {
 			return errTest

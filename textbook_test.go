@@ -1,6 +1,10 @@
-package typedqueue
+package typedqueue_test
 
-import "testing"
+import (
+	"testing"
+
+	"example.com/typedqueue"
+)
 
 // A textbookQueue is the algorithm of Queue in its simplest form, without
 // locking, priorities or delays. TestPropertyQueueMatchesTextbook checks that
@@ -11,13 +15,13 @@ import "testing"
 // processed again, but not until the worker is done. The queue therefore tracks
 // two independent facts about an item, each in its own set.
 type textbookQueue[T comparable] struct {
-	dirty      Set[T] // items that need an attempt that has not started yet
-	processing Set[T] // items between Get and Done
-	ready      []T    // items that are dirty and not processing, oldest first
+	dirty      typedqueue.Set[T] // items that need an attempt that has not started yet
+	processing typedqueue.Set[T] // items between Get and Done
+	ready      []T               // items that are dirty and not processing, oldest first
 }
 
 func newTextbookQueue[T comparable]() *textbookQueue[T] {
-	return &textbookQueue[T]{dirty: SetOf[T](), processing: SetOf[T]()}
+	return &textbookQueue[T]{dirty: typedqueue.SetOf[T](), processing: typedqueue.SetOf[T]()}
 }
 
 // Add marks item as needing to be processed.
@@ -63,12 +67,12 @@ func TestTextbookQueueRequeuesAtDone(t *testing.T) {
 	q.Add("a")
 	q.Add("b")
 	q.Add("a")
-	checkEqual(t, "ready items before Get", q.ready, []string{"a", "b"})
+	requireEqual(t, "ready items before Get", q.ready, []string{"a", "b"})
 
 	item, _ := q.Get()
 	q.Add(item)
-	checkEqual(t, "ready items during the attempt", q.ready, []string{"b"})
+	requireEqual(t, "ready items during the attempt", q.ready, []string{"b"})
 
 	q.Done(item)
-	checkEqual(t, "ready items after Done", q.ready, []string{"b", "a"})
+	requireEqual(t, "ready items after Done", q.ready, []string{"b", "a"})
 }

@@ -11,6 +11,20 @@ import (
 	"time"
 )
 
+// Results of attempts.
+
+func TestRunnerLogsNothingOnSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{results: []error{RequeueAfter(time.Second)}}
+		r := newTestRunner("a")
+		r.Process = backend.call
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), nil)
+	})
+}
+
 func TestRunnerLogsFailuresAtPowersOfTwoAndDiscard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestRunner("a")
@@ -48,33 +62,6 @@ func TestRunnerLogsPostponementsAtPowersOfTwo(t *testing.T) {
 	})
 }
 
-func TestRunnerLogsNothingOnSuccess(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{results: []error{RequeueAfter(time.Second)}}
-		r := newTestRunner("a")
-		r.Process = backend.call
-		log := recordRunnerLog(r)
-
-		runAndStopAfter(t, r, time.Hour)
-		checkEqual(t, "log", log.lines(), nil)
-	})
-}
-
-func TestRunnerUsesDefaultLogger(t *testing.T) {
-	var log logRecorder
-	defer slog.SetDefault(slog.Default())
-	slog.SetDefault(log.logger().With("queue", "jobs"))
-
-	r := newTestRunner("a")
-	r.Process = alwaysReturn[string](Terminal(errDiskFull))
-	r.Logger = nil
-
-	r.RunUntilIdle(t.Context())
-	checkEqual(t, "log", log.lines(), []string{
-		`level=ERROR msg="typedqueue: item discarded" queue=jobs item=a err="disk full" attempt=1`,
-	})
-}
-
 func TestRunnerLogsEveryPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const numPanics = 6
@@ -96,79 +83,6 @@ func TestRunnerLogsEveryPanic(t *testing.T) {
 				t.Errorf("log line = %q, want prefix %q", line, want)
 			}
 		}
-	})
-}
-
-// The run's deadline passes at 1s, and the call returns at 3s.
-func TestStoppingRunnerLogsOnlyRealErrors(t *testing.T) {
-	const (
-		short = time.Second
-		long  = 30 * time.Second
-	)
-	tests := []struct {
-		name    string
-		grace   time.Duration
-		result  error
-		wantLog bool
-	}{
-		{name: "error during grace period", grace: long, result: errDiskFull, wantLog: true},
-		{name: "error after grace period", grace: short, result: errDiskFull, wantLog: true},
-		{name: "error without grace period", result: errDiskFull, wantLog: true},
-		{name: "backend's deadline", grace: long, result: context.DeadlineExceeded, wantLog: true},
-		{name: "backend's cancellation", grace: long, result: context.Canceled, wantLog: true},
-		{name: "canceled after grace period", grace: short, result: wrapError(context.Canceled)},
-		{name: "canceled without grace period", result: context.Canceled},
-		{name: "cause of the cancellation", grace: short, result: context.DeadlineExceeded},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			backend := fakeBackend[string]{latency: 3 * time.Second, results: []error{tt.result}}
-			r := newTestRunner("a")
-			r.Process = backend.call
-			r.GracePeriod = tt.grace
-			r.MaxAttempts = 1
-			log := recordRunnerLog(r)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-
-			checkIncomplete(t, r.RunUntilIdle(ctx), IncompleteError[string]{
-				Remaining: []string{"a"},
-				Cause:     context.DeadlineExceeded,
-			})
-
-			const format = `level=WARN msg="typedqueue: attempt failed while stopping" item=a err=%q`
-			var want []string
-			if tt.wantLog {
-				want = append(want, fmt.Sprintf(format, tt.result))
-			}
-			checkEqual(t, "log", log.lines(), want)
-		})
-	}
-}
-
-func TestRunnerLogsEachSlowCallOnceWhileItRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		// Each item is the duration of its call.
-		r := newTestRunner(30*time.Second, time.Minute, time.Hour, 2*time.Hour)
-		r.Process = func(_ context.Context, d time.Duration) error {
-			time.Sleep(d)
-			return nil
-		}
-		log := recordRunnerLog(r)
-		want := []string{
-			`level=WARN msg="typedqueue: attempt is still running" item=1h0m0s after=1m0s`,
-			`level=WARN msg="typedqueue: attempt is still running" item=2h0m0s after=1m0s`,
-		}
-		go r.Run(t.Context())
-
-		advanceTime(150 * time.Second)
-		checkEqual(t, "log one minute into the third call", log.lines(), nil)
-
-		advanceTime(time.Second)
-		checkEqual(t, "log a second later", log.lines(), want[:1])
-
-		advanceTime(24 * time.Hour)
-		checkEqual(t, "final log", log.lines(), want)
 	})
 }
 
@@ -209,33 +123,69 @@ func TestItemErrorsAreLoggedIndividually(t *testing.T) {
 	})
 }
 
-func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner[string]()
-		r.Process = alwaysReturn[string](nil)
-		log := recordRunnerLog(r)
-		informerListingAfter(0, "a").Feed(r.Queue)
+func TestRunnerUsesDefaultLogger(t *testing.T) {
+	var log logRecorder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(log.logger().With("queue", "jobs"))
 
-		runAndStopAfter(t, r, time.Hour)
-		checkEqual(t, "log", log.lines(), []string{
-			`level=WARN msg="typedqueue: still waiting for an informer that is not in Runner.Informers"`,
-		})
+	r := newTestRunner("a")
+	r.Process = alwaysReturn[string](Terminal(errDiskFull))
+	r.Logger = nil
+
+	r.RunUntilIdle(t.Context())
+	checkEqual(t, "log", log.lines(), []string{
+		`level=ERROR msg="typedqueue: item discarded" queue=jobs item=a err="disk full" attempt=1`,
 	})
 }
 
-func TestRealErrorJoinedWithCancellationIsLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner("a")
-		r.Process = func(ctx context.Context, _ string) error {
-			return errors.Join(blockUntilDone(ctx), errDiskFull)
-		}
-		log := recordRunnerLog(r)
+// Failures while a run is stopping.
 
-		runAndStopAfter(t, r, time.Second)
-		checkEqual(t, "log", log.lines(), []string{
-			`level=WARN msg="typedqueue: attempt failed while stopping" item=a err="context canceled\ndisk full"`,
+// The run's deadline passes at 1s, and the call returns at 3s.
+func TestStoppingRunnerLogsOnlyRealErrors(t *testing.T) {
+	const (
+		short = time.Second
+		long  = 30 * time.Second
+	)
+	tests := []struct {
+		name    string
+		grace   time.Duration
+		result  error
+		wantLog bool
+	}{
+		{name: "error during grace period", grace: long, result: errDiskFull, wantLog: true},
+		{name: "error after grace period", grace: short, result: errDiskFull, wantLog: true},
+		{name: "error without grace period", result: errDiskFull, wantLog: true},
+		{name: "joined error", result: errors.Join(context.Canceled, errDiskFull), wantLog: true},
+		{name: "backend's deadline", grace: long, result: context.DeadlineExceeded, wantLog: true},
+		{name: "backend's cancellation", grace: long, result: context.Canceled, wantLog: true},
+		{name: "canceled after grace period", grace: short, result: wrapError(context.Canceled)},
+		{name: "canceled without grace period", result: context.Canceled},
+		{name: "cause of the cancellation", grace: short, result: context.DeadlineExceeded},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{latency: 3 * time.Second, results: []error{tt.result}}
+			r := newTestRunner("a")
+			r.Process = backend.call
+			r.GracePeriod = tt.grace
+			r.MaxAttempts = 1
+			log := recordRunnerLog(r)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+
+			checkIncomplete(t, r.RunUntilIdle(ctx), IncompleteError[string]{
+				Remaining: []string{"a"},
+				Cause:     context.DeadlineExceeded,
+			})
+
+			const format = `level=WARN msg="typedqueue: attempt failed while stopping" item=a err=%q`
+			var want []string
+			if tt.wantLog {
+				want = append(want, fmt.Sprintf(format, tt.result))
+			}
+			checkEqual(t, "log", log.lines(), want)
 		})
-	})
+	}
 }
 
 func TestTimeoutDuringGracePeriodIsAlwaysLogged(t *testing.T) {
@@ -251,5 +201,47 @@ func TestTimeoutDuringGracePeriodIsAlwaysLogged(t *testing.T) {
 		if got := log.lines(); len(got) != 3 {
 			t.Errorf("log = %q, want 3 lines", got)
 		}
+	})
+}
+
+// Lack of progress.
+
+func TestRunnerLogsEachSlowCallOnceWhileItRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// Each item is the duration of its call.
+		r := newTestRunner(30*time.Second, time.Minute, time.Hour, 2*time.Hour)
+		r.Process = func(_ context.Context, d time.Duration) error {
+			time.Sleep(d)
+			return nil
+		}
+		log := recordRunnerLog(r)
+		want := []string{
+			`level=WARN msg="typedqueue: attempt is still running" item=1h0m0s after=1m0s`,
+			`level=WARN msg="typedqueue: attempt is still running" item=2h0m0s after=1m0s`,
+		}
+		go r.Run(t.Context())
+
+		advanceTime(150 * time.Second)
+		checkEqual(t, "log one minute into the third call", log.lines(), nil)
+
+		advanceTime(time.Second)
+		checkEqual(t, "log a second later", log.lines(), want[:1])
+
+		advanceTime(24 * time.Hour)
+		checkEqual(t, "final log", log.lines(), want)
+	})
+}
+
+func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[string]()
+		r.Process = alwaysReturn[string](nil)
+		log := recordRunnerLog(r)
+		informerListingAfter(0, "a").Feed(r.Queue)
+
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "log", log.lines(), []string{
+			`level=WARN msg="typedqueue: still waiting for an informer that is not in Runner.Informers"`,
+		})
 	})
 }

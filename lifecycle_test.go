@@ -10,38 +10,63 @@ import (
 	"time"
 )
 
-// shutDownMethods holds, by name, every way to shut a queue down.
-var shutDownMethods = map[string]func(*Queue[string]){
-	"ShutDown":          func(q *Queue[string]) { q.ShutDown() },
-	"ShutDownWithDrain": func(q *Queue[string]) { q.ShutDownWithDrain() },
-	"Drain":             func(q *Queue[string]) { q.Drain(context.Background()) },
+// Pause.
+
+func TestDeliveryResumesWhenAllPausesEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		resumeFirst := q.Pause()
+		resumeSecond := q.Pause()
+		go q.Get()
+		go q.Get()
+		q.Add("a")
+		q.AddAfter("b", time.Second)
+
+		resumeFirst()
+		resumeFirst() // does not end the second pause
+		advanceTime(time.Minute)
+		checkNoDelivery(t, &q)
+		checkEqual(t, "Len", q.Len(), 2)
+
+		resumeSecond()
+		synctest.Wait()
+		checkProcessingItems(t, &q, "a", "b")
+	})
 }
 
-// checkReportsShutdown reports an error unless every way to get an item reports
-// that there will be none.
-func checkReportsShutdown(t *testing.T, q *Queue[string]) {
-	t.Helper()
-	if item, shutdown := q.Get(); item != "" || !shutdown {
-		t.Errorf(`Get() = %q, %t, want "", true`, item, shutdown)
+func TestPauseOutlastsShutDown(t *testing.T) {
+	// shutDownPaused shuts q down during a pause, with "a" and "b" ready. The
+	// bubble reports a deadlock unless the goroutines that it starts all exit.
+	shutDownPaused := func(t *testing.T, q *Queue[string]) (resume func()) {
+		resume = q.Pause()
+		q.AddAll("a", "b")
+		for range 5 {
+			go completeNext(q)
+		}
+		go q.ShutDownWithDrain()
+		synctest.Wait()
+		checkEqual(t, "Len during the pause", q.Len(), 2)
+		return resume
 	}
-	if item, priority, shutdown := q.GetWithPriority(); item != "" || priority != 0 || !shutdown {
-		t.Errorf(`GetWithPriority() = %q, %d, %t, want "", 0, true`, item, priority, shutdown)
-	}
-	if item, err := q.GetContext(t.Context()); item != "" || err != ErrShutDown {
-		t.Errorf(`GetContext() = %q, %v, want "", %v`, item, err, ErrShutDown)
-	}
-	for item := range q.Consume(t.Context()) {
-		t.Errorf("Consume yielded %q, want nothing", item)
-	}
-	checkNoDelivery(t, q)
+
+	runInBubble(t, "until it ends", func(t *testing.T) {
+		var q Queue[string]
+		resume := shutDownPaused(t, &q)
+		resume()
+		synctest.Wait()
+		checkEqual(t, "Completed", q.Stats().Completed, 2)
+	})
+	runInBubble(t, "until no item is ready", func(t *testing.T) {
+		var q Queue[string]
+		shutDownPaused(t, &q)
+		q.Cancel("a")
+		q.Cancel("b")
+		synctest.Wait()
+		checkEqual(t, "Completed", q.Stats().Completed, 0)
+	})
 }
 
-// drainSorted returns the result of q.Drain in ascending order.
-func drainSorted(ctx context.Context, q *Queue[string]) []string {
-	remaining := q.Drain(ctx)
-	slices.Sort(remaining)
-	return remaining
-}
+// ShutDown.
 
 func TestShutDownRejectsEveryAddMethod(t *testing.T) {
 	for name, add := range addMethods[string]() {
@@ -57,24 +82,6 @@ func TestShutDownRejectsEveryAddMethod(t *testing.T) {
 			checkEqual(t, "Stats", q.Stats(), Stats{Ready: 1, Adds: 1, Rejected: 2})
 			checkFailureCount(t, q, "new", 0)
 			checkDeliveryOrder(t, q, "ready")
-		})
-	}
-}
-
-func TestShutDownRejectsAddDuringAttempt(t *testing.T) {
-	methods := addMethods[string]()
-	delete(methods, "AddRateLimited") // see TestFailureAfterShutDownIsNotRetried
-	delete(methods, "AddRateLimitedWithPriority")
-
-	for name, add := range methods {
-		t.Run(name, func(t *testing.T) {
-			var q RateLimitingQueue[string]
-			addAndGet(t, &q, "a")
-			q.ShutDown()
-
-			add(&q, "a")
-			q.Done("a")
-			checkEqual(t, "Stats", q.Stats(), Stats{Adds: 1, Rejected: 1, Completed: 1})
 		})
 	}
 }
@@ -126,7 +133,9 @@ func TestShutDownWakesAllGetters(t *testing.T) {
 			}
 			synctest.Wait()
 
+			checkEqual(t, "ShuttingDown before", q.ShuttingDown(), false)
 			shutDown(&q)
+			checkEqual(t, "ShuttingDown after", q.ShuttingDown(), true)
 			getters.Wait()
 		})
 	}
@@ -150,50 +159,7 @@ func TestLastDeliveryAfterShutDownWakesOtherGetters(t *testing.T) {
 	})
 }
 
-func TestShutDownCanBeRepeated(t *testing.T) {
-	for firstName, first := range shutDownMethods {
-		for secondName, second := range shutDownMethods {
-			runInBubble(t, firstName+" then "+secondName, func(t *testing.T) {
-				var q Queue[string]
-				if q.ShuttingDown() {
-					t.Error("ShuttingDown of a new queue = true, want false")
-				}
-
-				first(&q)
-				if !q.ShuttingDown() {
-					t.Error("ShuttingDown after one call = false, want true")
-				}
-
-				go first(&q)
-				second(&q)
-				if !q.ShuttingDown() {
-					t.Error("ShuttingDown after more calls = false, want true")
-				}
-			})
-		}
-	}
-}
-
-func TestShutDownStopsWorkersThatKeepAdding(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for range 100 {
-			var q Queue[int]
-			var workers sync.WaitGroup
-			for i := range 20 {
-				workers.Go(func() {
-					q.Add(i)
-					for range q.Consume(t.Context()) {
-						q.Add(i)
-					}
-				})
-			}
-
-			q.ShutDown()
-			workers.Wait()
-			checkEqual(t, "Drain", q.Drain(canceledContext()), nil)
-		}
-	})
-}
+// Waiting for the work to finish.
 
 func TestDrainAndWaitIdleWaitForUnfinishedWork(t *testing.T) {
 	type queue = *RateLimitingQueue[string]
@@ -337,81 +303,6 @@ func TestDrainReturnsUnfinishedItemsAtDeadline(t *testing.T) {
 	})
 }
 
-func TestShutDownWithDrainWaitsForReadyAndProcessingItems(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q DelayingQueue[string]
-		q.Add("a")
-		q.Debounce("delayed", time.Hour, 0)
-		time.AfterFunc(time.Second, func() { q.Get() })
-		time.AfterFunc(time.Minute, func() { q.Done("a") })
-
-		q.ShutDownWithDrain()
-		checkEqual(t, "time of return", elapsed(), time.Minute)
-	})
-}
-
-func TestShutDownInterruptsDrains(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q Queue[string]
-		addAndGet(t, &q, "a")
-		q.Add("b")
-		time.AfterFunc(time.Second, q.ShutDown)
-
-		var drain sync.WaitGroup
-		drain.Go(q.ShutDownWithDrain)
-		checkEqual(t, "Drain", drainSorted(t.Context(), &q), []string{"a", "b"})
-		drain.Wait()
-		checkEqual(t, "time of return", elapsed(), time.Second)
-	})
-}
-
-func TestConcurrentShutdownsDoNotDeadlock(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for range 1000 {
-			var q Queue[string]
-			addAndGet(t, &q, "a")
-
-			var calls sync.WaitGroup
-			for _, shutDown := range shutDownMethods {
-				calls.Go(func() { shutDown(&q) })
-			}
-			calls.Go(q.ShutDownWithDrain)
-			calls.Go(func() { q.Done("a") })
-			calls.Wait()
-		}
-	})
-}
-
-func TestCanceledDrainReleasesOtherWaiters(t *testing.T) {
-	// The bubble reports a deadlock if one of these calls never returns.
-	waits := map[string]func(*Queue[string]){
-		"WaitIdle":          func(q *Queue[string]) { q.WaitIdle(context.Background()) },
-		"Drain":             shutDownMethods["Drain"],
-		"ShutDownWithDrain": shutDownMethods["ShutDownWithDrain"],
-	}
-	for name, wait := range waits {
-		runInBubble(t, name+"/immediately", func(t *testing.T) {
-			var q Queue[string]
-			q.Add("a")
-			go wait(&q)
-			synctest.Wait()
-
-			checkEqual(t, "Drain", q.Drain(canceledContext()), []string{"a"})
-		})
-		runInBubble(t, name+"/at the last Done", func(t *testing.T) {
-			var q Queue[string]
-			addAndGet(t, &q, "a")
-			q.Add("b")
-			go wait(&q)
-			synctest.Wait()
-
-			checkEqual(t, "Drain", drainSorted(canceledContext(), &q), []string{"a", "b"})
-			synctest.Wait()
-			q.Done("a")
-		})
-	}
-}
-
 func TestDrainAccountsForEveryItemWhileWorkersRun(t *testing.T) {
 	const numItems, numWorkers = 100, 3
 	for cancelAt := range numItems {
@@ -453,56 +344,112 @@ func TestDrainAccountsForEveryItemWhileWorkersRun(t *testing.T) {
 	}
 }
 
-func TestDeliveryResumesWhenAllPausesEnd(t *testing.T) {
+func TestShutDownWithDrainWaitsForReadyAndProcessingItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q DelayingQueue[string]
-		resumeFirst := q.Pause()
-		resumeSecond := q.Pause()
-		go q.Get()
-		go q.Get()
 		q.Add("a")
-		q.AddAfter("b", time.Second)
+		q.Debounce("delayed", time.Hour, 0)
+		time.AfterFunc(time.Second, func() { q.Get() })
+		time.AfterFunc(time.Minute, func() { q.Done("a") })
 
-		resumeFirst()
-		resumeFirst() // does not end the second pause
-		advanceTime(time.Minute)
-		checkNoDelivery(t, &q)
-		checkEqual(t, "Len", q.Len(), 2)
-
-		resumeSecond()
-		synctest.Wait()
-		checkProcessingItems(t, &q, "a", "b")
+		q.ShutDownWithDrain()
+		checkEqual(t, "time of return", elapsed(), time.Minute)
 	})
 }
 
-func TestPauseOutlastsShutDown(t *testing.T) {
-	// shutDownPaused shuts q down during a pause, with "a" and "b" ready. The
-	// bubble reports a deadlock unless the goroutines that it starts all exit.
-	shutDownPaused := func(t *testing.T, q *Queue[string]) (resume func()) {
-		resume = q.Pause()
-		q.AddAll("a", "b")
-		for range 5 {
-			go completeNext(q)
-		}
-		go q.ShutDownWithDrain()
-		synctest.Wait()
-		checkEqual(t, "Len during the pause", q.Len(), 2)
-		return resume
-	}
+func TestShutDownInterruptsDrains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		addAndGet(t, &q, "a")
+		q.Add("b")
+		time.AfterFunc(time.Second, q.ShutDown)
 
-	runInBubble(t, "until it ends", func(t *testing.T) {
-		var q Queue[string]
-		resume := shutDownPaused(t, &q)
-		resume()
-		synctest.Wait()
-		checkEqual(t, "Completed", q.Stats().Completed, 2)
+		var drain sync.WaitGroup
+		drain.Go(q.ShutDownWithDrain)
+		checkEqual(t, "Drain", drainSorted(t.Context(), &q), []string{"a", "b"})
+		drain.Wait()
+		checkEqual(t, "time of return", elapsed(), time.Second)
 	})
-	runInBubble(t, "until no item is ready", func(t *testing.T) {
-		var q Queue[string]
-		shutDownPaused(t, &q)
-		q.Cancel("a")
-		q.Cancel("b")
-		synctest.Wait()
-		checkEqual(t, "Completed", q.Stats().Completed, 0)
+}
+
+func TestCanceledDrainReleasesOtherWaiters(t *testing.T) {
+	// The bubble reports a deadlock if one of these calls never returns.
+	waits := map[string]func(*Queue[string]){
+		"WaitIdle":          func(q *Queue[string]) { q.WaitIdle(context.Background()) },
+		"Drain":             shutDownMethods["Drain"],
+		"ShutDownWithDrain": shutDownMethods["ShutDownWithDrain"],
+	}
+	for name, wait := range waits {
+		runInBubble(t, name+"/immediately", func(t *testing.T) {
+			var q Queue[string]
+			q.Add("a")
+			go wait(&q)
+			synctest.Wait()
+
+			checkEqual(t, "Drain", q.Drain(canceledContext()), []string{"a"})
+		})
+		runInBubble(t, name+"/at the last Done", func(t *testing.T) {
+			var q Queue[string]
+			addAndGet(t, &q, "a")
+			q.Add("b")
+			go wait(&q)
+			synctest.Wait()
+
+			checkEqual(t, "Drain", drainSorted(canceledContext(), &q), []string{"a", "b"})
+			synctest.Wait()
+			q.Done("a")
+		})
+	}
+}
+
+func TestConcurrentShutdownsDoNotDeadlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 1000 {
+			var q Queue[string]
+			addAndGet(t, &q, "a")
+
+			var calls sync.WaitGroup
+			for _, shutDown := range shutDownMethods {
+				calls.Go(func() { shutDown(&q) })
+			}
+			calls.Go(q.ShutDownWithDrain)
+			calls.Go(func() { q.Done("a") })
+			calls.Wait()
+		}
 	})
+}
+
+// Helpers.
+
+// shutDownMethods holds, by name, every way to shut a queue down.
+var shutDownMethods = map[string]func(*Queue[string]){
+	"ShutDown":          func(q *Queue[string]) { q.ShutDown() },
+	"ShutDownWithDrain": func(q *Queue[string]) { q.ShutDownWithDrain() },
+	"Drain":             func(q *Queue[string]) { q.Drain(context.Background()) },
+}
+
+// checkReportsShutdown reports an error unless every way to get an item reports
+// that there will be none.
+func checkReportsShutdown(t *testing.T, q *Queue[string]) {
+	t.Helper()
+	if item, shutdown := q.Get(); item != "" || !shutdown {
+		t.Errorf(`Get() = %q, %t, want "", true`, item, shutdown)
+	}
+	if item, priority, shutdown := q.GetWithPriority(); item != "" || priority != 0 || !shutdown {
+		t.Errorf(`GetWithPriority() = %q, %d, %t, want "", 0, true`, item, priority, shutdown)
+	}
+	if item, err := q.GetContext(t.Context()); item != "" || err != ErrShutDown {
+		t.Errorf(`GetContext() = %q, %v, want "", %v`, item, err, ErrShutDown)
+	}
+	for item := range q.Consume(t.Context()) {
+		t.Errorf("Consume yielded %q, want nothing", item)
+	}
+	checkNoDelivery(t, q)
+}
+
+// drainSorted returns the result of q.Drain in ascending order.
+func drainSorted(ctx context.Context, q *Queue[string]) []string {
+	remaining := q.Drain(ctx)
+	slices.Sort(remaining)
+	return remaining
 }

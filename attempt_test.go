@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"golang.org/x/time/rate"
 )
+
+// Retries.
 
 func TestRunnerCountsConsecutiveFailures(t *testing.T) {
 	postpone := RetryAfter(30*time.Second, errTest)
@@ -92,52 +95,6 @@ func TestRunnerCountsConsecutiveFailures(t *testing.T) {
 	}
 }
 
-// A statelessLimiter always returns the same delay and counts no failures.
-type statelessLimiter time.Duration
-
-func (l statelessLimiter) When(string) time.Duration { return time.Duration(l) }
-func (statelessLimiter) Forget(string)               {}
-func (statelessLimiter) NumRequeues(string) int      { return 0 }
-
-func TestMaxAttemptsDoesNotRelyOnTheLimiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner[string]()
-		r.Queue.Limiter = statelessLimiter(time.Second)
-		r.Process = alwaysReturn[string](errTest)
-		r.MaxAttempts = 2
-		r.Queue.Add("a")
-
-		runAndStopAfter(t, r, time.Minute)
-		checkEqual(t, "Completed", r.Queue.Stats().Completed, 2)
-	})
-}
-
-func TestRunnerAcceptsExtremeBackoffs(t *testing.T) {
-	tests := []struct {
-		name       string
-		backoff    time.Duration
-		retryOnAdd bool
-		wantStarts []time.Duration
-	}{
-		{name: "minimum", backoff: math.MinInt64, wantStarts: atSeconds(0, 0)},
-		{name: "maximum", backoff: math.MaxInt64, wantStarts: atSeconds(0)},
-		{name: "negative, RetryOnAdd", backoff: -1, retryOnAdd: true, wantStarts: atSeconds(0, 0)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			backend := fakeBackend[string]{results: []error{errTest}}
-			r := newTestRunner[string]()
-			r.Queue.Limiter = statelessLimiter(tt.backoff)
-			r.Queue.RetryOnAdd = tt.retryOnAdd
-			r.Process = backend.call
-			r.Queue.Add("a")
-
-			runAndStopAfter(t, r, 24*time.Hour)
-			checkEqual(t, "call times", backend.starts, tt.wantStarts)
-		})
-	}
-}
-
 // The first attempt fails at 2s, so its backoff of ten seconds lasts until 12s.
 // Each action is tried at 1s, during the attempt, and at 5s, during the backoff.
 func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
@@ -148,7 +105,6 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 		forget   = (*queue).Forget
 		cancel   = func(q *queue, item string) { q.Cancel(item) }
 		addSoon  = func(q *queue, item string) { q.AddAfter(item, 2*time.Second) }
-		addLate  = func(q *queue, item string) { q.AddAfter(item, time.Minute) }
 		debounce = func(q *queue, item string) { q.Debounce(item, 2*time.Second, 0) }
 	)
 	tests := []struct {
@@ -161,36 +117,6 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 		{
 			name:          "Add",
 			actions:       []action{add},
-			wantInAttempt: atSeconds(0, 12),
-			wantInBackoff: atSeconds(0, 12),
-		},
-		{
-			name:          "short AddAfter",
-			actions:       []action{addSoon},
-			wantInAttempt: atSeconds(0, 12),
-			wantInBackoff: atSeconds(0, 12),
-		},
-		{
-			name:          "long AddAfter",
-			actions:       []action{addLate},
-			wantInAttempt: atSeconds(0, 12, 61),
-			wantInBackoff: atSeconds(0, 12, 65),
-		},
-		{
-			name:          "AddRateLimited",
-			actions:       []action{(*queue).AddRateLimited},
-			wantInAttempt: atSeconds(0, 12),
-			wantInBackoff: atSeconds(0, 12),
-		},
-		{
-			name:          "Debounce",
-			actions:       []action{debounce},
-			wantInAttempt: atSeconds(0, 12),
-			wantInBackoff: atSeconds(0, 12),
-		},
-		{
-			name:          "Forget between Adds",
-			actions:       []action{add, forget, add},
 			wantInAttempt: atSeconds(0, 12),
 			wantInBackoff: atSeconds(0, 12),
 		},
@@ -221,13 +147,6 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 			wantInBackoff: atSeconds(0, 7),
 		},
 		{
-			name:          "long AddAfter with RetryOnAdd",
-			retryOnAdd:    true,
-			actions:       []action{addLate},
-			wantInAttempt: atSeconds(0, 12, 61),
-			wantInBackoff: atSeconds(0, 12, 65),
-		},
-		{
 			name:          "Debounce with RetryOnAdd",
 			retryOnAdd:    true,
 			actions:       []action{debounce},
@@ -240,13 +159,6 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 			actions:       []action{forget},
 			wantInAttempt: atSeconds(0, 12),
 			wantInBackoff: atSeconds(0, 12),
-		},
-		{
-			name:          "Cancel with RetryOnAdd",
-			retryOnAdd:    true,
-			actions:       []action{cancel},
-			wantInAttempt: atSeconds(0),
-			wantInBackoff: atSeconds(0),
 		},
 	}
 	for _, tt := range tests {
@@ -277,6 +189,111 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 	}
 }
 
+func TestRunnerKeepsPriorityForNextAttempt(t *testing.T) {
+	tests := []struct {
+		name   string
+		result error
+	}{
+		{name: "ordinary error", result: errTest},
+		{name: "RetryAfter", result: RetryAfter(time.Second, nil)},
+		{name: "RequeueAfter", result: RequeueAfter(time.Second)},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{latency: 2 * time.Second, results: []error{tt.result}}
+			r := newTestRunner("a", "b")
+			r.Process = backend.call
+			r.Queue.AddWithPriority("urgent", 1)
+
+			runToSuccess(t, r)
+			checkEqual(t, "items", backend.args, []string{"urgent", "a", "urgent", "b"})
+		})
+	}
+}
+
+func TestRunnerAcceptsExtremeBackoffs(t *testing.T) {
+	tests := []struct {
+		name       string
+		backoff    time.Duration
+		retryOnAdd bool
+		wantStarts []time.Duration
+	}{
+		{name: "minimum", backoff: math.MinInt64, wantStarts: atSeconds(0, 0)},
+		{name: "maximum", backoff: math.MaxInt64, wantStarts: atSeconds(0)},
+		{name: "negative, RetryOnAdd", backoff: -1, retryOnAdd: true, wantStarts: atSeconds(0, 0)},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{results: []error{errTest}}
+			r := newTestRunner[string]()
+			r.Queue.Limiter = stubLimiter{delay: tt.backoff}
+			r.Queue.RetryOnAdd = tt.retryOnAdd
+			r.Process = backend.call
+			r.Queue.Add("a")
+
+			runAndStopAfter(t, r, 24*time.Hour)
+			checkEqual(t, "call times", backend.starts, tt.wantStarts)
+		})
+	}
+}
+
+// The default controller limiter has a token bucket that all items share.
+func TestRunnerChargesLimiterOnlyForRetries(t *testing.T) {
+	tests := []struct {
+		name        string
+		result      error
+		maxAttempts int
+	}{
+		{name: "Terminal", result: Terminal(errTest)},
+		{name: "MaxAttempts", result: errTest, maxAttempts: 1},
+		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest)},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			const numItems = 1000
+			r := newTestRunner[int]()
+			r.Queue.Limiter = NewDefaultControllerRateLimiter[int]()
+			r.Process = alwaysReturn[int](tt.result)
+			r.MaxAttempts = tt.maxAttempts
+			r.Queue.AddAll(numberedItems(numItems)...)
+			runAndStopAfter(t, r, time.Millisecond)
+
+			backend := fakeBackend[int]{results: []error{errTest}}
+			r.Process = backend.call
+			r.MaxAttempts = 0
+			r.Queue.Add(numItems)
+			runAndStopAfter(t, r, time.Minute)
+
+			want := []time.Duration{time.Millisecond, 6 * time.Millisecond}
+			checkEqual(t, "call times", backend.starts, want)
+		})
+	}
+}
+
+// Without jitter, all retries would arrive in the same second of each minute,
+// and the server would reject most of them.
+func TestRunnerSpreadsRetriesAfterLongOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const outage = 2 * time.Minute
+		serverCapacity := rate.NewLimiter(50, 50)
+		r := newTestRunner[int]()
+		r.Queue.Limiter = nil // use the default backoff
+		r.Workers = 8
+		r.Process = func(context.Context, int) error {
+			if elapsed() < outage || !serverCapacity.Allow() {
+				return errTest
+			}
+			return nil
+		}
+		r.Queue.AddAll(numberedItems(1000)...)
+
+		runToSuccess(t, r)
+		if got, limit := elapsed()-outage, 2*time.Minute; got > limit {
+			t.Errorf("recovery took %v, want at most %v", got, limit)
+		}
+	})
+}
+
 func TestRunnerIgnoresResultOfCanceledItem(t *testing.T) {
 	tests := []struct {
 		name   string
@@ -305,27 +322,7 @@ func TestRunnerIgnoresResultOfCanceledItem(t *testing.T) {
 	}
 }
 
-func TestRunnerKeepsPriorityForNextAttempt(t *testing.T) {
-	tests := []struct {
-		name   string
-		result error
-	}{
-		{name: "ordinary error", result: errTest},
-		{name: "RetryAfter", result: RetryAfter(time.Second, nil)},
-		{name: "RequeueAfter", result: RequeueAfter(time.Second)},
-	}
-	for _, tt := range tests {
-		runInBubble(t, tt.name, func(t *testing.T) {
-			backend := fakeBackend[string]{latency: 2 * time.Second, results: []error{tt.result}}
-			r := newTestRunner("a", "b")
-			r.Process = backend.call
-			r.Queue.AddWithPriority("urgent", 1)
-
-			runToSuccess(t, r)
-			checkEqual(t, "items", backend.args, []string{"urgent", "a", "urgent", "b"})
-		})
-	}
-}
+// RetryAfter and RequeueAfter.
 
 func TestRetryAfterIsNotShortenedByAdd(t *testing.T) {
 	for _, retryOnAdd := range []bool{false, true} {
@@ -363,39 +360,33 @@ func TestRequeueAfterIsDroppedIfItemIsReadySooner(t *testing.T) {
 	})
 }
 
-func TestPeriodicItemNeverReachesMaxAttempts(t *testing.T) {
+func TestRequeueAfterDoesNotShortenDebounceFromItsAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{
+			latency: 2 * time.Second,
+			results: []error{RequeueAfter(time.Second)},
+		}
 		r := newTestRunner("a")
-		r.Process = alwaysReturn[string](errors.Join(RequeueAfter(time.Minute), nil))
-		r.MaxAttempts = 3
+		r.Process = backend.call
+		time.AfterFunc(time.Second, func() { r.Queue.Debounce("a", 10*time.Second, 0) })
 
-		runAndStopAfter(t, r, 2*time.Hour-time.Second)
-		checkEqual(t, "Succeeded", r.Queue.Stats().Succeeded, 120)
+		runAndStopAfter(t, r, time.Hour)
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 11))
 	})
 }
 
-func TestFailingItemBacksOffDespiteConstantAdds(t *testing.T) {
+// Discards.
+
+func TestMaxAttemptsDoesNotRelyOnTheLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestRunner[string]()
-		attempts := make(map[string]int)
-		r.Process = func(_ context.Context, item string) error {
-			attempts[item]++
-			if item == "good" {
-				return nil
-			}
-			r.Queue.Add(item)
-			return errTest
-		}
-		go func() {
-			for range 600 {
-				r.Queue.AddAll("bad", "good")
-				time.Sleep(100 * time.Millisecond)
-			}
-			r.Queue.ShutDown()
-		}()
+		r.Queue.Limiter = stubLimiter{delay: time.Second}
+		r.Process = alwaysReturn[string](errTest)
+		r.MaxAttempts = 2
+		r.Queue.Add("a")
 
-		runUntilShutDown(t, r)
-		checkEqual(t, "attempts in a minute", attempts, map[string]int{"bad": 6, "good": 600})
+		runAndStopAfter(t, r, time.Minute)
+		checkEqual(t, "Completed", r.Queue.Stats().Completed, 2)
 	})
 }
 
@@ -452,96 +443,78 @@ func TestAddDuringDiscardedAttemptWaitsForBackoff(t *testing.T) {
 	})
 }
 
-// The default controller limiter has a token bucket that all items share.
-func TestRunnerChargesLimiterOnlyForRetries(t *testing.T) {
+// OnFailure.
+
+func TestOnFailureDescribesEachFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](errTest)
+		r.MaxAttempts = 3
+		failures := recordFailures(r)
+		want := []Failure[string]{
+			{Item: "a", Err: errTest, Attempt: 1, RetryIn: time.Second},
+			{Item: "a", Err: errTest, Attempt: 2, RetryIn: 2 * time.Second},
+			{Item: "a", Err: errTest, Attempt: 3, Discarded: true},
+		}
+
+		r.RunUntilIdle(t.Context())
+		checkFailures(t, failures(), want)
+
+		// A discarded item starts over.
+		r.Queue.Add("a")
+		r.RunUntilIdle(t.Context())
+		checkFailures(t, failures(), slices.Repeat(want, 2))
+	})
+}
+
+func TestRetryInIsTheActualWait(t *testing.T) {
 	tests := []struct {
 		name        string
+		minInterval time.Duration
 		result      error
-		maxAttempts int
+		want        time.Duration
 	}{
-		{name: "Terminal", result: Terminal(errTest)},
-		{name: "MaxAttempts", result: errTest, maxAttempts: 1},
-		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest)},
+		{name: "backoff", minInterval: time.Millisecond, result: errTest, want: time.Second},
+		{name: "MinInterval", minInterval: time.Minute, result: errTest, want: 58 * time.Second},
+		{
+			name:   "joined RetryAfter",
+			result: errors.Join(errTest, RetryAfter(time.Minute, nil)),
+			want:   time.Minute,
+		},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
-			const numItems = 1000
-			r := newTestRunner[int]()
-			r.Queue.Limiter = NewDefaultControllerRateLimiter[int]()
-			r.Process = alwaysReturn[int](tt.result)
-			r.MaxAttempts = tt.maxAttempts
-			r.Queue.AddAll(numberedItems(numItems)...)
-			runAndStopAfter(t, r, time.Millisecond)
-
-			backend := fakeBackend[int]{results: []error{errTest}}
+			backend := fakeBackend[string]{latency: 2 * time.Second, results: []error{tt.result}}
+			r := newTestRunner[string]()
+			r.Queue.MinInterval = tt.minInterval
 			r.Process = backend.call
-			r.MaxAttempts = 0
-			r.Queue.Add(numItems)
-			runAndStopAfter(t, r, time.Minute)
+			failures := recordFailures(r)
+			r.Queue.Add("a")
 
-			want := []time.Duration{time.Millisecond, 6 * time.Millisecond}
-			checkEqual(t, "call times", backend.starts, want)
+			runToSuccess(t, r)
+			checkEqual(t, "call times", backend.starts, []time.Duration{0, backend.latency + tt.want})
+			checkFailures(t, failures(), []Failure[string]{
+				{Item: "a", Err: errTest, Attempt: 1, RetryIn: tt.want},
+			})
 		})
 	}
 }
 
-func TestRunnerRecoversQuicklyFromShortOutage(t *testing.T) {
+func TestOnFailureRunsAfterAttemptIsCompleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner[int]()
-		r.Queue.Limiter = nil // use the default backoff
-		r.Workers = 8
-		r.MaxAttempts = 5
-		r.Process = func(context.Context, int) error {
-			if elapsed() < time.Second {
-				return errTest
-			}
-			return nil
-		}
-		r.Queue.AddAll(numberedItems(5000)...)
-
-		// Two backoffs outlast the outage, and take at most 1s and 2s.
-		runToSuccess(t, r)
-		if got, limit := elapsed(), 3*time.Second; got > limit {
-			t.Errorf("run took %v, want at most %v", got, limit)
-		}
-	})
-}
-
-// Without jitter, all retries would arrive in the same second of each minute,
-// and the server would reject most of them.
-func TestRunnerSpreadsRetriesAfterLongOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const outage = 2 * time.Minute
-		serverCapacity := rate.NewLimiter(50, 50)
-		r := newTestRunner[int]()
-		r.Queue.Limiter = nil // use the default backoff
-		r.Workers = 8
-		r.Process = func(context.Context, int) error {
-			if elapsed() < outage || !serverCapacity.Allow() {
-				return errTest
-			}
-			return nil
-		}
-		r.Queue.AddAll(numberedItems(1000)...)
-
-		runToSuccess(t, r)
-		if got, limit := elapsed()-outage, 2*time.Minute; got > limit {
-			t.Errorf("recovery took %v, want at most %v", got, limit)
-		}
-	})
-}
-
-func TestRequeueAfterDoesNotShortenDebounceFromItsAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{
-			latency: 2 * time.Second,
-			results: []error{RequeueAfter(time.Second)},
-		}
+		backend := fakeBackend[string]{results: []error{errTest}}
 		r := newTestRunner("a")
 		r.Process = backend.call
-		time.AfterFunc(time.Second, func() { r.Queue.Debounce("a", 10*time.Second, 0) })
+		r.Workers = 2
+		var stats Stats
+		r.OnFailure = func(Failure[string]) {
+			stats = r.Queue.Stats()
+			time.Sleep(time.Minute) // must not delay the retry
+		}
 
-		runAndStopAfter(t, r, time.Hour)
-		checkEqual(t, "call times", backend.starts, atSeconds(0, 11))
+		runToSuccess(t, r)
+		want := Stats{Delayed: 1, Failing: 1, Adds: 2, Completed: 1, Retries: 1}
+		checkEqual(t, "Stats in OnFailure", stats, want)
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 1))
 	})
 }

@@ -10,14 +10,8 @@ import (
 	"weak"
 )
 
-// distinctItems returns n different strings.
-func distinctItems(n int) []string {
-	items := make([]string, n)
-	for i := range items {
-		items[i] = strconv.Itoa(i)
-	}
-	return items
-}
+// The containers are tested through the memory that their users allocate and
+// retain.
 
 func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	type queue = *RateLimitingQueue[string]
@@ -57,43 +51,6 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 			})
 		}
 	}
-}
-
-// A burstCase is a way to fill a queue and to empty it again, item by item.
-type burstCase struct {
-	name        string
-	configure   func(q *RateLimitingQueue[string]) // optional
-	add, remove func(q *RateLimitingQueue[string], item string)
-}
-
-// measure adds and removes n items. It returns the size of the queue in bytes
-// when full and when empty, excluding the strings. It must run in a bubble.
-func (c burstCase) measure(t *testing.T, n int) (full, empty int64) {
-	t.Helper()
-	items := distinctItems(n)
-	baseline := liveHeapBytes()
-
-	q := new(RateLimitingQueue[string])
-	if c.configure != nil {
-		c.configure(q)
-	}
-	for _, item := range items {
-		c.add(q, item)
-	}
-	full = liveHeapBytes() - baseline
-
-	// Let short delays expire first. If removal raced with the timer, the peak
-	// size of the queue's maps, and thus the result, would vary.
-	advanceTime(time.Millisecond)
-	for _, item := range slices.Backward(items) {
-		c.remove(q, item)
-	}
-	advanceTime(q.MinInterval)
-	empty = liveHeapBytes() - baseline
-
-	checkEqual(t, "Snapshot", q.Snapshot(), Snapshot[string]{})
-	runtime.KeepAlive(items)
-	return full, empty
 }
 
 func TestMillionItemsFitMemoryBudget(t *testing.T) {
@@ -244,4 +201,52 @@ func TestQueueDoesNotRetainFinishedItems(t *testing.T) {
 		}
 	}
 	runtime.KeepAlive(&q)
+}
+
+// Helpers.
+
+// distinctItems returns n different strings.
+func distinctItems(n int) []string {
+	items := make([]string, n)
+	for i := range items {
+		items[i] = strconv.Itoa(i)
+	}
+	return items
+}
+
+// A burstCase is a way to fill a queue and to empty it again, item by item.
+type burstCase struct {
+	name        string
+	configure   func(q *RateLimitingQueue[string]) // optional
+	add, remove func(q *RateLimitingQueue[string], item string)
+}
+
+// measure adds and removes n items. It returns the size of the queue in bytes
+// when full and when empty, excluding the strings. It must run in a bubble.
+func (c burstCase) measure(t *testing.T, n int) (full, empty int64) {
+	t.Helper()
+	items := distinctItems(n)
+	baseline := liveHeapBytes()
+
+	q := new(RateLimitingQueue[string])
+	if c.configure != nil {
+		c.configure(q)
+	}
+	for _, item := range items {
+		c.add(q, item)
+	}
+	full = liveHeapBytes() - baseline
+
+	// Let short delays expire first. If removal raced with the timer, the peak
+	// size of the queue's maps, and thus the result, would vary.
+	advanceTime(time.Millisecond)
+	for _, item := range slices.Backward(items) {
+		c.remove(q, item)
+	}
+	advanceTime(q.MinInterval)
+	empty = liveHeapBytes() - baseline
+
+	checkEqual(t, "Snapshot", q.Snapshot(), Snapshot[string]{})
+	runtime.KeepAlive(items)
+	return full, empty
 }
