@@ -67,7 +67,7 @@ func (p *StatsProvider) NewLongestRunningProcessorSecondsMetric(name string) wor
 }
 
 // QueueMetrics holds the metrics that a [StatsProvider] has collected from one
-// queue. It can be passed to WatchStats in the debugpage and prometheus modules.
+// queue. The debugpage and prometheus modules accept it in place of a queue.
 //
 // client-go has no metrics for items in backoff, so Stats.Failing and
 // Stats.Delayed are zero even if every item is failing. The debug page therefore

@@ -10,14 +10,11 @@ import (
 	queueprom "example.com/typedqueue/contrib/prometheus"
 )
 
-func ExampleWatch() {
+func ExampleNewCollector() {
 	var q typedqueue.RateLimitingQueue[string]
-	defer q.ShutDown()
-
 	registry := prometheus.NewRegistry()
-	if err := queueprom.Watch(registry, "orders", &q.Queue); err != nil {
-		log.Fatal(err)
-	}
+	registry.MustRegister(queueprom.NewCollector("orders", &q.Queue))
+
 	q.AddAll("order-1", "order-2", "order-1")
 
 	// A real program would serve the registry with package promhttp.

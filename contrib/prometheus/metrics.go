@@ -8,12 +8,10 @@ import (
 	"example.com/typedqueue"
 )
 
-// nameLabel is the label that holds the name of the queue.
-const nameLabel = "name"
-
 // A statsMetric defines a gauge or counter that is read from a queue's Stats.
 type statsMetric struct {
-	desc      *prometheus.Desc
+	name      string
+	help      string
 	valueType prometheus.ValueType
 	value     func(typedqueue.Stats) float64
 }
@@ -35,6 +33,9 @@ var statsMetrics = []statsMetric{
 	gauge("workqueue_failing",
 		"Items with a nonzero failure count.",
 		func(s typedqueue.Stats) float64 { return float64(s.Failing) }),
+	gauge("workqueue_persistently_failing",
+		"Items with at least ten consecutive failures.",
+		func(s typedqueue.Stats) float64 { return float64(s.PersistentlyFailing) }),
 	gauge("workqueue_paused",
 		"1 if delivery is suspended, 0 otherwise.",
 		func(s typedqueue.Stats) float64 {
@@ -80,38 +81,25 @@ var statsMetrics = []statsMetric{
 }
 
 func gauge(name, help string, value func(typedqueue.Stats) float64) statsMetric {
-	desc := prometheus.NewDesc(name, help, []string{nameLabel}, nil)
-	return statsMetric{desc: desc, valueType: prometheus.GaugeValue, value: value}
+	return statsMetric{name: name, help: help, valueType: prometheus.GaugeValue, value: value}
 }
 
 func counter(name, help string, value func(typedqueue.Stats) float64) statsMetric {
-	desc := prometheus.NewDesc(name, help, []string{nameLabel}, nil)
-	return statsMetric{desc: desc, valueType: prometheus.CounterValue, value: value}
+	return statsMetric{name: name, help: help, valueType: prometheus.CounterValue, value: value}
 }
 
-// sample returns the value of m in s, labeled with the name of the queue. If m
-// is a counter and created is nonzero, the result carries created as its
-// creation timestamp.
-func (m statsMetric) sample(s typedqueue.Stats, queueName string, created time.Time) prometheus.Metric {
-	if m.valueType == prometheus.CounterValue && !created.IsZero() {
-		return prometheus.MustNewConstMetricWithCreatedTimestamp(
-			m.desc, m.valueType, m.value(s), created, queueName)
-	}
-	return prometheus.MustNewConstMetric(m.desc, m.valueType, m.value(s), queueName)
-}
-
-// newDurationHistogram returns a histogram with both classic and native
-// buckets. The buckets match controller-runtime's, so that queries can aggregate
-// the queues of both libraries.
-func newDurationHistogram(name, help string) *prometheus.HistogramVec {
-	opts := prometheus.HistogramOpts{
-		Name:    name,
-		Help:    help,
-		Buckets: prometheus.ExponentialBuckets(1e-8, 10, 12), // 10 ns to 1,000 s
+// newHistogram returns a histogram of durations with both classic and native
+// buckets. Kubernetes' classic buckets are a factor of ten apart, which is too
+// coarse for estimating quantiles, so these are finer.
+func newHistogram(name, help string, labels prometheus.Labels) prometheus.Histogram {
+	return prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:        name,
+		Help:        help,
+		ConstLabels: labels,
+		Buckets:     prometheus.ExponentialBuckets(0.001, 2, 21), // 1 ms to 17 min
 
 		NativeHistogramBucketFactor:     1.1,
 		NativeHistogramMaxBucketNumber:  100,
 		NativeHistogramMinResetDuration: time.Hour,
-	}
-	return prometheus.NewHistogramVec(opts, []string{nameLabel})
+	})
 }

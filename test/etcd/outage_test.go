@@ -30,9 +30,7 @@ func TestOutageIsVisible(t *testing.T) {
 	r.TTL = shortTTL
 
 	registry := prometheus.NewRegistry()
-	if err := queuemetrics.Watch(registry, "orders", &r.Queue.Queue); err != nil {
-		t.Fatal(err)
-	}
+	registry.MustRegister(queuemetrics.NewCollector("orders", &r.Queue.Queue))
 	var page debugpage.Page
 	if err := debugpage.Watch(&page, "orders", &r.Queue.Queue); err != nil {
 		t.Fatal(err)

@@ -16,30 +16,176 @@ import (
 	"example.com/typedqueue/test/internal/tools"
 )
 
-func TestAlertRulesPassUnitTests(t *testing.T) {
-	run(t, contribDir, tools.Require(t, "promtool"), "test", "rules", "alerts_test.yml")
+// These tests run real queues in virtual time, record their metrics, and have
+// promtool evaluate alerts.yml on the recording.
+
+// problems lists the ways in which an attempt can be unsuccessful, each with the
+// warning that it eventually raises.
+var problems = []struct {
+	name    string
+	err     error
+	warning string
+}{
+	{"failed", errUnavailable, "WorkQueueItemsFailing"},
+	{"postponed", typedqueue.RetryAfter(30*time.Second, nil), "WorkQueueItemsPostponed"},
+	{"postponed for hours", typedqueue.RetryAfter(6*time.Hour, nil), "WorkQueueItemsPostponed"},
+	{"discarded", typedqueue.Terminal(errUnavailable), "WorkQueueItemsDiscarded"},
 }
 
-func TestAlertsUseExportedMetrics(t *testing.T) {
-	exported := exportedMetrics(t)
-	for _, metric := range findAll(t, `(workqueue_\w+)`, readContribFile(t, "alerts.yml")) {
-		if !exported.Contains(metric) {
-			t.Errorf("alerts.yml uses %s, which is not exported", metric)
+func TestOutageIsCriticalWithinFiveMinutes(t *testing.T) {
+	for _, p := range problems {
+		// An outage at time zero precedes the first scrape.
+		for _, begin := range []time.Duration{0, 20 * time.Minute} {
+			t.Run(p.name+" at "+begin.String(), func(t *testing.T) {
+				r := record(t, begin+5*time.Minute, func(t *testing.T, q *queue) {
+					addItems(q, 20)
+					startRunner(t, q, outage(begin, time.Hour, p.err))
+				})
+				r.check(t, firingCritical, "WorkQueueOutage")
+			})
 		}
 	}
 }
 
-func TestEveryAlertIsDocumentedAndTested(t *testing.T) {
+func TestOutageOfSlowBackendIsCritical(t *testing.T) {
+	for _, err := range []error{errUnavailable, typedqueue.RetryAfter(time.Second, nil)} {
+		r := record(t, 5*time.Minute, func(t *testing.T, q *queue) {
+			addItems(q, 1000)
+			startRunner(t, q, func(string) error {
+				time.Sleep(30 * time.Second)
+				return err
+			})
+		})
+		r.check(t, firingCritical, "WorkQueueOutage")
+	}
+}
+
+func TestAlertsClearAfterOutage(t *testing.T) {
+	r := record(t, 22*time.Minute, func(t *testing.T, q *queue) {
+		addItems(q, 20)
+		startRunner(t, q, outage(0, 20*time.Minute, errUnavailable))
+	})
+	r.check(t, everFired, "WorkQueueOutage", "WorkQueueItemsFailing")
+	r.check(t, firing)
+}
+
+func TestBriefOutageRaisesNothing(t *testing.T) {
+	r := record(t, 20*time.Minute, func(t *testing.T, q *queue) {
+		addItems(q, 20)
+		startRunner(t, q, outage(5*time.Minute, 7*time.Minute, errUnavailable))
+	})
+	r.check(t, everFired)
+}
+
+func TestBadItemOnIdleQueueIsOnlyAWarning(t *testing.T) {
+	for _, p := range problems {
+		t.Run(p.name, func(t *testing.T) {
+			r := record(t, 90*time.Minute, func(t *testing.T, q *queue) {
+				q.AddAfter("bad", 5*time.Minute)
+				startRunner(t, q, func(string) error { return p.err })
+			})
+			r.check(t, everFired, p.warning)
+		})
+	}
+}
+
+func TestAlertsDiagnoseQueues(t *testing.T) {
+	tests := []struct {
+		name  string
+		start workload
+		after time.Duration
+		want  []string
+	}{
+		{
+			name:  "paused and empty",
+			start: func(t *testing.T, q *queue) { q.Pause() },
+			after: 5 * time.Minute,
+			want:  []string{"WorkQueuePaused"},
+		},
+		{
+			name: "paused with failing items",
+			start: func(t *testing.T, q *queue) {
+				addItems(q, 20)
+				startRunner(t, q, func(string) error { return errUnavailable })
+				synctest.Wait()
+				q.Pause()
+			},
+			after: 20 * time.Minute,
+			want:  []string{"WorkQueuePaused"},
+		},
+		{
+			name:  "no workers",
+			start: func(t *testing.T, q *queue) { addItems(q, 1) },
+			after: 11 * time.Minute,
+			want:  []string{"WorkQueueStalled"},
+		},
+		{
+			name:  "hung worker",
+			start: hungWorker,
+			after: 11 * time.Minute,
+			want:  []string{"WorkQueueWorkerStuck"},
+		},
+		{
+			name: "hung worker in a queue that does not measure time",
+			start: func(t *testing.T, q *queue) {
+				q.OnGet, q.OnDone = nil, nil
+				hungWorker(t, q)
+			},
+			after: 11 * time.Minute,
+			want:  []string{"WorkQueueStalled"},
+		},
+		{
+			name:  "overload",
+			start: slowWorker(5 * time.Second),
+			after: 32 * time.Minute,
+			want:  []string{"WorkQueueBacklogGrowing"},
+		},
+		{
+			name:  "burst",
+			start: slowWorker(0),
+			after: time.Hour,
+		},
+		{
+			name:  "busy with transient failures",
+			start: busy(nil),
+			after: 70 * time.Minute,
+		},
+		{
+			name:  "busy with a failing item",
+			start: busy(errUnavailable),
+			after: 10 * time.Minute,
+			want:  []string{"WorkQueueItemsFailing"},
+		},
+		{
+			name:  "busy with a postponed item",
+			start: busy(typedqueue.RetryAfter(30*time.Second, nil)),
+			after: 70 * time.Minute,
+			want:  []string{"WorkQueueItemsPostponed"},
+		},
+		{
+			name:  "discard before the first scrape",
+			start: busy(typedqueue.Terminal(errUnavailable)),
+			after: time.Minute,
+			want:  []string{"WorkQueueItemsDiscarded"},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			record(t, tt.after, tt.start).check(t, everFired, tt.want...)
+		})
+	}
+}
+
+func TestEveryAlertIsDocumented(t *testing.T) {
 	rules := readContribFile(t, "alerts.yml")
 	alerts := findAll(t, `alert: (\w+)`, rules)
 
 	patterns := map[string]string{
-		"README.md":       "(?m)^\\| `(WorkQueue\\w+)`",
-		"RUNBOOK.md":      `(?m)^## (WorkQueue\w+)$`,
-		"alerts_test.yml": `alertname: (\w+)`,
+		"README.md":  "(?m)^\\| `(WorkQueue\\w+)`",
+		"RUNBOOK.md": `(?m)^## (WorkQueue\w+)$`,
 	}
 	for file, pattern := range patterns {
-		got := slices.Compact(findAll(t, pattern, readContribFile(t, file)))
+		got := findAll(t, pattern, readContribFile(t, file))
 		if diff := cmp.Diff(alerts, got); diff != "" {
 			t.Errorf("alerts in %s (-want +got):\n%s", file, diff)
 		}
@@ -51,59 +197,55 @@ func TestEveryAlertIsDocumentedAndTested(t *testing.T) {
 	}
 }
 
-// The unit tests use handwritten series. This test checks the assumptions behind
-// them by evaluating the rules on metrics recorded from real queues.
-func TestAlertsDiagnoseRealQueues(t *testing.T) {
-	tests := []struct {
-		name  string
-		start func(*testing.T, *queue)
-		want  []string // the alerts that are firing at the end
-	}{
-		{
-			name: "paused with a backlog",
-			start: func(t *testing.T, q *queue) {
-				q.Pause()
-				addItems(q, 5000)
-			},
-			want: []string{"WorkQueuePaused"},
-		},
-		{
-			name:  "no workers",
-			start: func(t *testing.T, q *queue) { addItems(q, 1) },
-			want:  []string{"WorkQueueStalled"},
-		},
-		{
-			name:  "one item of many always fails",
-			start: withOneBadItem(errUnavailable),
-			want:  []string{"WorkQueueItemsFailing"},
-		},
-		{
-			name:  "one item of many is always postponed",
-			start: withOneBadItem(typedqueue.RetryAfter(30*time.Second, nil)),
-			want:  []string{"WorkQueueItemsPostponed"},
-		},
-		{
-			name: "the only item is postponed for hours",
-			start: func(t *testing.T, q *queue) {
-				q.AddAfter("bad", 5*time.Minute)
-				startRunner(t, q, func(string) error { return typedqueue.RetryAfter(6*time.Hour, nil) })
-			},
-			want: []string{"WorkQueueItemsPostponed"},
-		},
-		{
-			name:  "busy queue during an outage",
-			start: withOutage(2 * recordingTime),
-			want:  []string{"WorkQueueItemsFailing"},
-		},
-		{
-			name:  "busy queue after an outage",
-			start: withOutage(recordingTime - 15*time.Minute),
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			checkFiringAlerts(t, recordMetrics(t, tt.start), tt.want)
+// A workload starts the producers and workers of a queue.
+type workload func(*testing.T, *queue)
+
+func hungWorker(t *testing.T, q *queue) {
+	q.Add("stuck")
+	q.Get()
+}
+
+// slowWorker returns a workload whose items arrive at the given interval and
+// take ten seconds each.
+func slowWorker(interval time.Duration) workload {
+	return func(t *testing.T, q *queue) {
+		for i := range 1000 {
+			q.AddAfter(strconv.Itoa(i), time.Minute+time.Duration(i)*interval)
+		}
+		startRunner(t, q, func(string) error {
+			time.Sleep(10 * time.Second)
+			return nil
 		})
+	}
+}
+
+// busy returns a periodic workload in which one item always returns err, and
+// the others fail every second attempt.
+func busy(err error) workload {
+	return func(t *testing.T, q *queue) {
+		addItems(q, 50)
+		startRunner(t, q, func(item string) error {
+			switch {
+			case item == "0":
+				return err
+			case q.NumRequeues(item) == 0:
+				return errUnavailable
+			default:
+				return typedqueue.RequeueAfter(3 * time.Second)
+			}
+		})
+	}
+}
+
+// outage returns a function that processes periodic items. It returns err
+// between the times begin and end, which are measured from now.
+func outage(begin, end time.Duration, err error) func(string) error {
+	start := time.Now()
+	return func(string) error {
+		if elapsed := time.Since(start); begin <= elapsed && elapsed < end {
+			return err
+		}
+		return typedqueue.RequeueAfter(10 * time.Second)
 	}
 }
 
@@ -113,51 +255,22 @@ func addItems(q *queue, n int) {
 	}
 }
 
-// withOneBadItem returns a periodic workload in which one item always returns
-// err and the others succeed.
-func withOneBadItem(err error) func(*testing.T, *queue) {
-	return func(t *testing.T, q *queue) {
-		addItems(q, 10)
-		q.Add("bad")
-		startRunner(t, q, func(item string) error {
-			if item == "bad" {
-				return err
-			}
-			return typedqueue.RequeueAfter(10 * time.Second)
-		})
-	}
+// A recording holds the samples of a queue's gauges and counters.
+type recording struct {
+	length time.Duration
+	series map[string][]float64
 }
 
-// withOutage returns a periodic workload in which every attempt fails for the
-// given duration. After that, one in five does, so that a few items are failing
-// at any time.
-func withOutage(duration time.Duration) func(*testing.T, *queue) {
-	return func(t *testing.T, q *queue) {
-		start := time.Now()
-		attempts := 0
-		addItems(q, 100)
-		startRunner(t, q, func(string) error {
-			attempts++
-			if time.Since(start) < duration || attempts%5 == 0 {
-				return errUnavailable
-			}
-			return typedqueue.RequeueAfter(3 * time.Second)
-		})
-	}
-}
+const scrapeInterval = 30 * time.Second
 
-// recordingTime is long enough for every alert to fire.
-const recordingTime = 90 * time.Minute
-
-// recordMetrics runs a workload in virtual time and returns the values of each
-// gauge and counter, sampled once a minute.
-func recordMetrics(t *testing.T, start func(*testing.T, *queue)) map[string][]float64 {
+// record runs a workload for the given length of virtual time.
+func record(t *testing.T, length time.Duration, start workload) recording {
 	series := make(map[string][]float64)
 	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewRegistry()
-		start(t, newWatchedQueue(t, registry, "orders"))
+		start(t, newExportedQueue(t, registry, "orders"))
 
-		for range recordingTime/time.Minute + 1 {
+		for range length/scrapeInterval + 1 {
 			synctest.Wait()
 			for _, family := range gather(t, registry) {
 				name := family.GetName()
@@ -168,23 +281,24 @@ func recordMetrics(t *testing.T, start func(*testing.T, *queue)) map[string][]fl
 					series[name] = append(series[name], m.Counter.GetValue())
 				}
 			}
-			time.Sleep(time.Minute)
+			time.Sleep(scrapeInterval)
 		}
 	})
-	return series
+	return recording{length: length, series: series}
 }
 
 var promtoolTest = template.Must(template.New("test").Parse(`
 rule_files: [alerts.yml]
+evaluation_interval: {{.Interval}}
 tests:
-- interval: 1m
+- interval: {{.Interval}}
   input_series:
   {{- range $name, $values := .Series}}
   - series: {{$name}}{name="orders"}
     values: {{range $values}} {{.}}{{end}}
   {{- end}}
   promql_expr_test:
-  - expr: count by (alertname) (ALERTS{alertstate="firing"})
+  - expr: count by (alertname) ({{.Query}})
     eval_time: {{.End}}
     exp_samples:
     {{- range .Want}}
@@ -192,12 +306,24 @@ tests:
     {{- end}}
 `))
 
-// checkFiringAlerts checks that exactly the wanted alerts are firing at the end
-// of the recorded series.
-func checkFiringAlerts(t *testing.T, series map[string][]float64, want []string) {
+// Queries for recording.check.
+const (
+	firing         = `ALERTS{alertstate="firing"}`
+	firingCritical = `ALERTS{alertstate="firing", severity="critical"}`
+	everFired      = `last_over_time(ALERTS{alertstate="firing"}[1d])`
+)
+
+// check checks that query returns exactly the wanted alerts at the end of r.
+func (r recording) check(t *testing.T, query string, want ...string) {
 	t.Helper()
 	var test strings.Builder
-	data := map[string]any{"Series": series, "End": recordingTime, "Want": want}
+	data := map[string]any{
+		"Series":   r.series,
+		"Interval": scrapeInterval,
+		"End":      r.length,
+		"Query":    query,
+		"Want":     want,
+	}
 	if err := promtoolTest.Execute(&test, data); err != nil {
 		t.Fatal(err)
 	}

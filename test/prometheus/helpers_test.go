@@ -27,14 +27,13 @@ type queue = typedqueue.RateLimitingQueue[string]
 
 var errUnavailable = errors.New("unavailable")
 
-// newWatchedQueue returns a queue that is exported until the test ends.
-func newWatchedQueue(t *testing.T, registry prometheus.Registerer, name string) *queue {
+// newExportedQueue returns a queue that is exported until the test ends.
+func newExportedQueue(t *testing.T, registry prometheus.Registerer, name string) *queue {
 	t.Helper()
 	q := new(queue)
-	if err := queueprom.Watch(registry, name, &q.Queue); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(q.ShutDown) // also keeps q alive
+	c := queueprom.NewCollector(name, &q.Queue)
+	registry.MustRegister(c)
+	t.Cleanup(func() { registry.Unregister(c) })
 	return q
 }
 
@@ -57,19 +56,6 @@ func gather(t *testing.T, registry prometheus.Gatherer) []*dto.MetricFamily {
 		t.Fatal(err)
 	}
 	return families
-}
-
-// exportedMetrics returns the names of the metrics that Watch exports.
-func exportedMetrics(t *testing.T) typedqueue.Set[string] {
-	t.Helper()
-	registry := prometheus.NewRegistry()
-	newWatchedQueue(t, registry, "orders")
-
-	names := make(typedqueue.Set[string])
-	for _, family := range gather(t, registry) {
-		names.Insert(family.GetName())
-	}
-	return names
 }
 
 // readContribFile returns the contents of a file in contrib/prometheus.

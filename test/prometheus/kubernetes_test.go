@@ -40,9 +40,9 @@ func testSharedRegistry(
 	t *testing.T, registry prometheus.Registerer, gatherer prometheus.Gatherer, startKubeQueue func(),
 ) {
 	prefixed := prometheus.WrapRegistererWithPrefix("typedqueue_", registry)
-	newWatchedQueue(t, prefixed, "before")
+	newExportedQueue(t, prefixed, "before")
 	startKubeQueue()
-	newWatchedQueue(t, prefixed, "after")
+	newExportedQueue(t, prefixed, "after")
 
 	relabeling := codeBlocks(t, "README.md", "yaml")[0]
 	s := startServer(t, gatherer, serverOptions{scrapeConfig: relabeling})

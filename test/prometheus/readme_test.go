@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/test/internal/tools"
@@ -33,8 +34,15 @@ func TestReadmeProgramBuildsInNewModule(t *testing.T) {
 }
 
 func TestReadmeListsEveryMetric(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	newExportedQueue(t, registry, "orders")
+	exported := make(typedqueue.Set[string])
+	for _, family := range gather(t, registry) {
+		exported.Insert(family.GetName())
+	}
+
 	listed := findAll(t, "(?m)^\\| `(workqueue_\\w+)`", readContribFile(t, "README.md"))
-	if diff := cmp.Diff(exportedMetrics(t), typedqueue.SetOf(listed...)); diff != "" {
+	if diff := cmp.Diff(exported, typedqueue.SetOf(listed...)); diff != "" {
 		t.Errorf("metrics in the README (-want +got):\n%s", diff)
 	}
 }

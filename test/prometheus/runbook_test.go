@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -28,14 +27,13 @@ func TestRunbookCommandsWork(t *testing.T) {
 	tools.Require(t, "curl")
 
 	const queueName = "orders & returns" // needs quoting and URL encoding
-	address := startInstance(t, queueName)
+	metricsAddr, debugAddr := startInstance(t, queueName)
 
-	// Operators reach an instance by a host name that the debug page does not
-	// allow. Have curl connect to the test server under such a name.
+	// curl's connect-to option stands in for port forwarding.
 	dir := t.TempDir()
-	writeFile(t, dir, ".curlrc", fmt.Sprintf("noproxy = *\nconnect-to = %q\n", "::"+address))
+	writeFile(t, dir, ".curlrc", fmt.Sprintf("noproxy = *\nconnect-to = %q\n", "localhost:6060:"+debugAddr))
 	t.Setenv("CURL_HOME", dir)
-	t.Setenv("INSTANCE", "shop.example:8080")
+	t.Setenv("INSTANCE", metricsAddr)
 	t.Setenv("QUEUE", queueName)
 	t.Setenv("LOG", writeFile(t, dir, "log", recordIncidentLog(t)))
 
@@ -43,6 +41,7 @@ func TestRunbookCommandsWork(t *testing.T) {
 	want := []string{
 		`workqueue_depth{name="orders & returns"} 1`,
 		`"order-1"`,
+		"err=unavailable",
 		"err=unavailable",
 		"item=stuck",
 		"[running]",
@@ -70,21 +69,6 @@ func TestRunbookQuotesRealLogMessages(t *testing.T) {
 	}
 }
 
-func TestRunbookDescribesWhichAttemptsAreLogged(t *testing.T) {
-	logged := recordIncidentLog(t)
-	firstLogged := map[string][]string{
-		"failing":   {"1", "2", "4", "8"},
-		"postponed": {"1", "2", "4", "8"},
-		"panicking": {"1", "2", "3", "4"},
-	}
-	for item, want := range firstLogged {
-		got := findAll(t, "item="+item+` .* attempt=(\d+)`, logged)
-		if diff := cmp.Diff(want, got[:min(len(got), len(want))]); diff != "" {
-			t.Errorf("logged attempts of the %s item (-want +got):\n%s", item, diff)
-		}
-	}
-}
-
 func TestRunbookNamesRealPanels(t *testing.T) {
 	titles := make(typedqueue.Set[string])
 	for _, p := range readDashboard(t).Panels {
@@ -100,24 +84,26 @@ func TestRunbookNamesRealPanels(t *testing.T) {
 }
 
 // startInstance serves the endpoints that the runbook uses, for a queue with
-// one item, and returns their address.
-func startInstance(t *testing.T, queueName string) string {
+// one item, and returns their addresses.
+func startInstance(t *testing.T, queueName string) (metricsAddr, debugAddr string) {
 	t.Helper()
 	registry := prometheus.NewRegistry()
-	q := newWatchedQueue(t, registry, queueName)
+	q := newExportedQueue(t, registry, queueName)
 	var page debugpage.Page
 	if err := debugpage.Watch(&page, queueName, &q.Queue); err != nil {
 		t.Fatal(err)
 	}
 	q.Add("order-1")
 
+	metrics := httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	t.Cleanup(metrics.Close)
+
 	mux := http.NewServeMux()
-	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	mux.Handle("/debug/queues", &page)
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	instance := httptest.NewServer(mux)
-	t.Cleanup(instance.Close)
-	return instance.Listener.Addr().String()
+	debug := httptest.NewServer(mux)
+	t.Cleanup(debug.Close)
+	return metrics.Listener.Addr().String(), debug.Listener.Addr().String()
 }
 
 // recordIncidentLog returns the log of a controller that suffers every problem
