@@ -11,7 +11,7 @@ import (
 	"example.com/typedqueue/contrib/debugpage"
 )
 
-// This example serves a page and asks it which queues are paused.
+// This example serves a page and asks it what is wrong with each queue.
 func Example() {
 	var q typedqueue.RateLimitingQueue[string]
 	var page debugpage.Page
@@ -32,18 +32,17 @@ func Example() {
 	defer resp.Body.Close()
 
 	var report struct {
-		PausedQueues struct {
-			Items []struct {
-				Name  string
-				Ready int
-			}
+		Queues []struct {
+			Name     string
+			Problems []string
+			Stats    typedqueue.Stats
 		}
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&report); err != nil {
 		log.Fatal(err)
 	}
-	for _, queue := range report.PausedQueues.Items {
-		fmt.Printf("%s is paused with %d items ready\n", queue.Name, queue.Ready)
+	for _, queue := range report.Queues {
+		fmt.Println(queue.Name, queue.Problems, queue.Stats.Ready)
 	}
-	// Output: orders is paused with 2 items ready
+	// Output: orders [paused] 2
 }

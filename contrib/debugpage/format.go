@@ -2,40 +2,92 @@ package debugpage
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"example.com/typedqueue"
 )
 
 // maxTextBytes limits the length of queue names, and of displayed items and
 // errors.
 const maxTextBytes = 256
 
-// formatValue is like fmt.Sprint, but does not dereference a pointer, because a
-// worker may be modifying the value that it points to.
-func formatValue(v any) (s string) {
-	// Package fmt recovers from a panicking String method, unless formatting
-	// the panic value panics too.
-	defer func() {
-		if recover() != nil {
-			s = fmt.Sprintf("(panic while formatting %T)", v)
-		}
-	}()
+// formatItem is like fmt.Sprint, but reads nothing that item points to, because
+// a worker may be modifying it. That rules out calling the methods of any value
+// that contains a pointer.
+func formatItem(item any) string {
+	if item == nil {
+		return "<nil>"
+	}
+	return formatValue(reflect.ValueOf(item))
+}
 
-	switch v := v.(type) {
-	case string:
-		return v
-	case fmt.Formatter, fmt.Stringer, error:
+func formatValue(v reflect.Value) string {
+	if !sharesMemory(v) {
 		return fmt.Sprint(v)
 	}
-	if reflect.ValueOf(v).Kind() == reflect.Pointer {
-		return fmt.Sprintf("%T(%p)", v, v)
+	switch v.Kind() {
+	case reflect.Interface:
+		return formatValue(v.Elem())
+	case reflect.Struct, reflect.Array:
+		var texts []string
+		for _, part := range parts(v) {
+			texts = append(texts, formatValue(part))
+		}
+		return "{" + strings.Join(texts, " ") + "}"
+	default:
+		return fmt.Sprintf("%s(%#x)", v.Type(), v.Pointer())
 	}
-	return fmt.Sprint(v)
+}
+
+// sharesMemory reports whether v refers to memory that may be modified.
+func sharesMemory(v reflect.Value) bool {
+	switch v.Type() {
+	case reflect.TypeFor[time.Time](), reflect.TypeFor[netip.Addr]():
+		return false // common in keys, and what they point to is immutable
+	}
+	switch v.Kind() {
+	case reflect.Pointer, reflect.UnsafePointer, reflect.Chan, reflect.Map, reflect.Slice, reflect.Func:
+		return true
+	case reflect.Interface:
+		return !v.IsNil() && sharesMemory(v.Elem())
+	default:
+		return slices.ContainsFunc(parts(v), sharesMemory)
+	}
+}
+
+// parts returns the fields of a struct or the elements of an array.
+func parts(v reflect.Value) []reflect.Value {
+	var parts []reflect.Value
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			parts = append(parts, v.Field(i))
+		}
+	case reflect.Array:
+		for i := range v.Len() {
+			parts = append(parts, v.Index(i))
+		}
+	}
+	return parts
+}
+
+// formatError returns the first line of err's message.
+func formatError(err error) string {
+	// The value of a panic may be the item itself.
+	var panicErr *typedqueue.PanicError
+	if errors.As(err, &panicErr) && panicErr.Unwrap() == nil {
+		return firstLine("panic: " + formatItem(panicErr.Value))
+	}
+	return firstLine(fmt.Sprint(err)) // fmt recovers if Error panics
 }
 
 // truncate shortens s to at most maxTextBytes without splitting a rune.
@@ -80,14 +132,6 @@ func escape(s string) string {
 		s = s[size:]
 	}
 	return b.String()
-}
-
-// matches reports whether s contains filter, either literally or as displayed.
-func matches(s, filter string) bool {
-	if strings.Contains(s, filter) {
-		return true
-	}
-	return strings.Contains(filter, `\`) && strings.Contains(escape(s), filter)
 }
 
 // A duration is a time.Duration formatted for a report.

@@ -1,44 +1,47 @@
 package debugpage
 
 import (
-	"errors"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"example.com/typedqueue"
 )
 
-// A panicker's String method panics with the given value.
-type panicker struct{ value any }
+// A job and a jobRef have String methods that read what a worker may modify.
+type job struct{ results map[string]int }
+type jobRef struct{ job *job }
 
-func (p panicker) String() string { panic(p.value) }
+func (j *job) String() string   { return fmt.Sprint(j.results) }
+func (r jobRef) String() string { return r.job.String() }
 
-func TestFormatValueIsSafeForAnyItem(t *testing.T) {
-	type job struct{ id int }
-	pointer := &job{id: 1}
-	boom := panicker{value: "boom"}
+func TestFormattingDoesNotReadThroughPointers(t *testing.T) {
+	type pair struct{ A, b any }
+	j := new(job)
+	address := fmt.Sprintf("*debugpage.job(%p)", j)
 
-	tests := []struct {
-		value any
-		want  string
-	}{
-		{value: "text", want: "text"},
-		{value: nil, want: "<nil>"},
-		{value: job{id: 1}, want: "{1}"},
-		{value: time.Second, want: "1s"},
-		{value: errors.New("failed"), want: "failed"},
-		{value: pointer, want: fmt.Sprintf("*debugpage.job(%p)", pointer)},
-		{value: [1]*job{pointer}, want: fmt.Sprintf("[%p]", pointer)},
-		{value: (*panicker)(nil), want: "<nil>"},
-		{value: boom, want: "%!v(PANIC=String method: boom)"},
-		{value: panicker{value: boom}, want: "(panic while formatting debugpage.panicker)"},
-	}
-	for _, tt := range tests {
-		if got := formatValue(tt.value); got != tt.want {
-			t.Errorf("formatValue(%T) = %q, want %q", tt.value, got, tt.want)
+	for item, want := range map[any]string{
+		"text":                              "text",
+		nil:                                 "<nil>",
+		pair{A: time.Second}:                "{1s <nil>}",
+		time.Unix(0, 0).UTC():               "1970-01-01 00:00:00 +0000 UTC",
+		netip.MustParseAddrPort("[::1]:80"): "[::1]:80",
+		j:                                   address,
+		jobRef{job: j}:                      "{" + address + "}",
+		[1]*job{j}:                          "{" + address + "}",
+		pair{A: j, b: 7}:                    "{" + address + " 7}",
+		pair{A: time.Second, b: j}:          "{1s " + address + "}",
+	} {
+		if got := formatItem(item); got != want {
+			t.Errorf("formatItem(%T) = %q, want %q", item, got, want)
 		}
+	}
+	if got, want := formatError(&typedqueue.PanicError{Value: j}), "panic: "+address; got != want {
+		t.Errorf("formatError(panic with the item) = %q, want %q", got, want)
 	}
 }
 

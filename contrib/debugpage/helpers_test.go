@@ -2,7 +2,6 @@ package debugpage_test
 
 import (
 	"context"
-	"encoding/json"
 	"html"
 	"log/slog"
 	"net/http"
@@ -22,7 +21,7 @@ import (
 // allClear is the summary of a page that has no problem to report.
 const allClear = "Nothing is stuck"
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +37,7 @@ func checkEqual[T any](t *testing.T, what string, got, want T) {
 
 // newQueue returns a queue that stays on p until the test ends. Its backoff
 // doubles from one second, without jitter.
-func newQueue[T comparable](t *testing.T, p *debugpage.Page, name string) *typedqueue.RateLimitingQueue[T] {
+func newQueue[T comparable](t testing.TB, p *debugpage.Page, name string) *typedqueue.RateLimitingQueue[T] {
 	t.Helper()
 	q := &typedqueue.RateLimitingQueue[T]{
 		Limiter: typedqueue.NewItemExponentialFailureRateLimiter[T](time.Second, time.Minute),
@@ -55,25 +54,6 @@ func newFIFO(t *testing.T, p *debugpage.Page, name string) *typedqueue.FIFO[stri
 	must(t, debugpage.WatchStats(p, name, q))
 	t.Cleanup(q.ShutDown)
 	return q
-}
-
-// A spyFIFO reports fixed Stats and records how the page uses it.
-type spyFIFO struct {
-	stats     typedqueue.Stats
-	onStats   func() // optional
-	keysCalls int
-}
-
-func (f *spyFIFO) Stats() typedqueue.Stats {
-	if f.onStats != nil {
-		f.onStats()
-	}
-	return f.stats
-}
-
-func (f *spyFIFO) Keys() []string {
-	f.keysCalls++
-	return nil
 }
 
 // fixedStats is a queue that reports nothing but Stats.
@@ -111,59 +91,13 @@ func request(h http.Handler, method, target string) *httptest.ResponseRecorder {
 }
 
 // get returns the body of the page for a query string.
-func get(t *testing.T, p *debugpage.Page, query string) string {
+func get(t testing.TB, p *debugpage.Page, query string) string {
 	t.Helper()
 	w := request(p, http.MethodGet, "/?"+query)
 	if w.Code != http.StatusOK {
 		t.Errorf("GET ?%s: status = %d, want 200\n%.200s", query, w.Code, w.Body)
 	}
 	return w.Body.String()
-}
-
-// These types hold the parts of the JSON that the tests inspect.
-type (
-	report struct {
-		StuckItems, FailingItems, PostponedItems list[item]
-		PausedQueues, Queues                     list[queue]
-	}
-	list[E any] struct {
-		Total, Matching, Unlisted int
-		LowerBound                bool
-		Items                     []E
-	}
-	queue struct {
-		Name                               string
-		Stalled, HasStuckItems, Postponing *bool
-		Contents                           struct{ Processing, Ready, Waiting list[item] }
-	}
-	item struct {
-		Queue, Key, State, Error string
-		Position, Failures       int
-		AgeSeconds, DueInSeconds float64
-	}
-)
-
-func getReport(t *testing.T, p *debugpage.Page, query string) report {
-	t.Helper()
-	var r report
-	must(t, json.Unmarshal([]byte(get(t, p, query+"&format=json")), &r))
-	return r
-}
-
-func keys(l list[item]) []string {
-	var keys []string
-	for _, it := range l.Items {
-		keys = append(keys, it.Key)
-	}
-	return keys
-}
-
-func names(l list[queue]) []string {
-	var names []string
-	for _, q := range l.Items {
-		names = append(names, q.Name)
-	}
-	return names
 }
 
 var (

@@ -2,6 +2,7 @@ package debugpage
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,11 +15,12 @@ const (
 	retention         = 5 * time.Minute    // how long samples are kept
 	rateWindow        = time.Minute        // the period that rates are averaged over
 	stalledAfter      = time.Minute        // how long ready items may go without a worker
+	discardWindow     = time.Hour          // how long a discard counts as a problem
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
-// the charts and rates, and show whether a queue is stalled or has postponed an
-// item in the last minute.
+// the charts and rates, and show whether a queue is stalled and when it last
+// discarded an item.
 //
 // Without Record, queues are sampled only when the page is requested. Detecting
 // a stall then takes a minute from the first request, and rates require two
@@ -36,6 +38,18 @@ func (p *Page) Record(ctx context.Context) {
 	}
 }
 
+// observe samples every queue. It calls Stats without holding p.mu, because a
+// queue may be locked for a long time.
+func (p *Page) observe() []observation {
+	var observations []observation
+	for _, watched := range p.watchedQueues() {
+		if q := watched.source(); q != nil {
+			observations = append(observations, watched.history.observe(watched.name, q))
+		}
+	}
+	return observations
+}
+
 // A sample is a queue's Stats at one point in time.
 type sample struct {
 	typedqueue.Stats
@@ -44,57 +58,37 @@ type sample struct {
 
 // A history holds the recent samples of one queue.
 type history struct {
-	mu      sync.Mutex
-	samples []sample // oldest first
+	mu          sync.Mutex
+	samples     []sample // oldest first; never overwritten, so observations can share them
+	lastDiscard sample   // the sample in which Discarded last changed
 }
 
-// add records s, unless s follows the previous sample too closely, and returns
-// the samples that have not expired. Elements are never overwritten, so the
-// caller can read the result without a lock.
-func (h *history) add(s sample) []sample {
+// An observation is the current state of a queue together with its history.
+type observation struct {
+	name        string
+	queue       source
+	current     sample
+	samples     []sample // does not always include current
+	lastDiscard sample
+}
+
+// observe takes a sample of q and records it, unless it follows the previous
+// one too closely.
+func (h *history) observe(name string, q source) observation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
+	s := sample{Stats: q.Stats(), at: time.Now()}
+	if s.Discarded != h.lastDiscard.Discarded {
+		h.lastDiscard = s
+	}
 	if n := len(h.samples); n == 0 || s.at.Sub(h.samples[n-1].at) >= minSampleInterval {
 		h.samples = append(h.samples, s)
 	}
 	for s.at.Sub(h.samples[0].at) > retention {
 		h.samples = h.samples[1:]
 	}
-	return h.samples
-}
-
-// An observation is the current state of a queue together with its history.
-type observation struct {
-	name    string
-	queue   queueAdapter
-	current sample
-	samples []sample // read-only; does not always include current
-
-	// snapshot returns the queue's contents. The first call copies them, which
-	// locks the queue for O(n) time.
-	snapshot func() snapshot
-}
-
-// observe samples every queue. It calls Stats without holding p.mu, because a
-// queue may be locked for a long time.
-func (p *Page) observe() []observation {
-	var observations []observation
-	for _, watched := range p.watchedQueues() {
-		q := watched.adapter()
-		if q == nil {
-			continue
-		}
-		current := sample{Stats: q.Stats(), at: time.Now()}
-		observations = append(observations, observation{
-			name:     watched.name,
-			queue:    q,
-			current:  current,
-			samples:  watched.history.add(current),
-			snapshot: sync.OnceValue(func() snapshot { return q.snapshot(p.stuckAfter()) }),
-		})
-	}
-	return observations
+	return observation{name: name, queue: q, current: s, samples: h.samples, lastDiscard: h.lastDiscard}
 }
 
 // age returns the time that passed between s and the current sample.
@@ -102,21 +96,50 @@ func (o *observation) age(s sample) time.Duration {
 	return o.current.at.Sub(s.at)
 }
 
-// baseline returns the oldest Stats within rateWindow, and their age. It returns
-// zero values if there is no such sample before the current one.
-func (o *observation) baseline() (typedqueue.Stats, time.Duration) {
-	for _, s := range o.samples {
-		if age := o.age(s); age > 0 && age <= rateWindow {
-			return s.Stats, age
-		}
-	}
-	return typedqueue.Stats{}, 0
+// discardedRecently reports whether a discard was noticed within discardWindow.
+func (o *observation) discardedRecently() bool {
+	return o.current.Discarded > 0 && o.age(o.lastDiscard) < discardWindow
 }
 
-// rate returns the increase of a counter per second.
-func rate(from, to uint64, period time.Duration) float64 {
-	if to < from {
-		return 0 // concurrent requests can record their samples out of order
+// stalled reports whether items have been ready for stalledAfter without any
+// attempt being made, as happens when the workers have exited. If the samples
+// are too few to tell, known is false.
+func (o *observation) stalled() (stalled, known bool) {
+	unattended := func(s sample) bool {
+		noAttempts := s.Processing == 0 && s.Completed == o.current.Completed
+		return noAttempts && s.Ready > 0 && !s.Paused
 	}
-	return float64(to-from) / period.Seconds()
+	if !unattended(o.current) || isShutDown(o.queue) {
+		return false, true
+	}
+
+	for _, s := range slices.Backward(o.samples) {
+		recent := o.age(s) < stalledAfter
+		if !unattended(s) {
+			return false, recent // the wait began at some time after s
+		}
+		if !recent {
+			return true, true
+		}
+	}
+	return false, false // the wait began before the first sample
+}
+
+// A counter selects one of the counters of a sample.
+type counter func(sample) uint64
+
+// rate returns the increase of c per second between two samples.
+func (c counter) rate(from, to sample) float64 {
+	return float64(c(to)-c(from)) / to.at.Sub(from.at).Seconds()
+}
+
+// recentRate returns the rate of c since the oldest sample within rateWindow.
+// It reports false if there is no such sample before the current one.
+func (o *observation) recentRate(c counter) (float64, bool) {
+	for _, s := range o.samples {
+		if age := o.age(s); age > 0 && age <= rateWindow {
+			return c.rate(s, o.current), true
+		}
+	}
+	return 0, false
 }

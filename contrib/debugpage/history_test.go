@@ -1,88 +1,129 @@
-package debugpage
+package debugpage_test
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/debugpage"
 )
 
-// sampleAt returns a sample taken the given number of seconds after the epoch.
-func sampleAt(seconds float64, stats typedqueue.Stats) sample {
-	return sample{Stats: stats, at: time.UnixMilli(int64(seconds * 1000))}
-}
-
-func TestRecordSamplesEverySecondUntilCanceled(t *testing.T) {
+func TestQueueWithoutWorkersIsStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Page
-		var q typedqueue.Queue[int]
-		defer q.ShutDown()
-		if err := Watch(&p, "q", &q); err != nil {
-			t.Fatal(err)
-		}
+		p := new(debugpage.Page)
+		q := newQueue[int](t, p, "orders")
+		start(t, p.Record)
+		time.Sleep(time.Second / 2)
+		q.AddAll(1, 2)
+		checkShows(t, get(t, p, ""), allClear)
 
-		// checkAges takes a sample, as a request does, and checks the history.
-		checkAges := func(wantSeconds ...float64) {
-			t.Helper()
-			var got []float64
-			for _, s := range p.observe()[0].samples {
-				got = append(got, time.Since(s.at).Seconds())
-			}
-			if diff := cmp.Diff(wantSeconds, got); diff != "" {
-				t.Errorf("sample ages mismatch (-want +got):\n%s", diff)
-			}
-		}
+		time.Sleep(time.Minute - time.Second)
+		checkShows(t, get(t, p, ""), allClear)
 
-		ctx, cancel := context.WithCancel(t.Context())
-		go p.Record(ctx)
-		go p.Record(ctx) // adds no further samples
+		time.Sleep(time.Second)
+		checkShows(t, get(t, p, ""), "1 queue is stalled", "orders (2 ready)")
+		checkOmits(t, get(t, p, ""), allClear)
 
-		time.Sleep(2400 * time.Millisecond)
-		checkAges(2.4, 1.4, 0.4) // too soon for another sample
-
-		time.Sleep(100 * time.Millisecond)
-		checkAges(2.5, 1.5, 0.5, 0)
-
-		cancel()
-		time.Sleep(time.Minute)
-		checkAges(62.5, 61.5, 60.5, 60, 0)
-
-		time.Sleep(4 * time.Minute)
-		checkAges(300, 240, 0) // the others have expired
+		q.Get()
+		q.Done(1)
+		checkShows(t, get(t, p, ""), allClear)
 	})
 }
 
-func TestHistoryNeverModifiesReturnedSamples(t *testing.T) {
-	var h history
-	var returned, copies [][]sample
-	for i := range 700 {
-		samples := h.add(sampleAt(float64(i), typedqueue.Stats{Ready: i}))
-		returned = append(returned, samples)
-		copies = append(copies, slices.Clone(samples))
-	}
+func TestStallIsNotRuledOutWithoutRecentSamples(t *testing.T) {
+	// The first sample is still in the history after two minutes, but has
+	// expired after an hour.
+	for _, gap := range []time.Duration{2 * time.Minute, time.Hour} {
+		t.Run(gap.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := new(debugpage.Page)
+				q := newQueue[int](t, p, "orders")
+				checkShows(t, get(t, p, ""), allClear)
+				q.Add(1)
 
-	for i := range returned {
-		if !slices.Equal(returned[i], copies[i]) {
-			t.Fatalf("the result of call %d was modified by a later call", i)
+				time.Sleep(gap)
+				checkShows(t, get(t, p, ""), "too few samples")
+				checkOmits(t, get(t, p, ""), allClear)
+
+				time.Sleep(time.Minute)
+				checkShows(t, get(t, p, ""), "1 queue is stalled")
+				checkOmits(t, get(t, p, ""), "too few samples")
+			})
+		})
+	}
+}
+
+func TestDiscardsAreReportedForAnHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[string](t, p, "orders")
+		startRunner(t, q, func(context.Context, string) error {
+			return typedqueue.Terminal(errors.New("invalid"))
+		})
+		q.AddAll("a", "b")
+		synctest.Wait()
+
+		// The queue is empty, and there is no earlier sample to compare with.
+		for _, query := range []string{"", "queue=orders"} {
+			checkShows(t, get(t, p, query), "1 queue has discarded items", "2 discarded and 0 succeeded")
 		}
-	}
+		time.Sleep(59 * time.Minute)
+		checkOmits(t, get(t, p, ""), allClear)
+
+		time.Sleep(time.Minute)
+		checkShows(t, get(t, p, ""), allClear)
+		checkRow(t, get(t, p, ""), "orders", cells{"Discarded": "2"})
+
+		q.Add("c")
+		synctest.Wait()
+		checkShows(t, get(t, p, ""), "3 discarded")
+	})
 }
 
-func TestHistoryIgnoresOutOfOrderSample(t *testing.T) {
-	var h history
-	h.add(sampleAt(10, typedqueue.Stats{}))
-	if got := h.add(sampleAt(5, typedqueue.Stats{})); len(got) != 1 {
-		t.Errorf("history has %d samples, want 1", len(got))
-	}
+func TestSamplesExpireAfterFiveMinutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[int](t, p, "q")
+		q.Add(1)
+		get(t, p, "")
+
+		// With the first sample, the page would know that q is stalled.
+		time.Sleep(5*time.Minute + time.Second)
+		checkShows(t, get(t, p, ""), "too few samples")
+	})
 }
 
-func TestRateDoesNotUnderflow(t *testing.T) {
-	if got := rate(12, 10, time.Second); got != 0 {
-		t.Errorf("rate(12, 10, 1s) = %v, want 0", got)
-	}
+func TestPageShowsGaugesAndRates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		stats := new(fixedStats)
+		must(t, debugpage.WatchStats(p, "q", stats))
+		checkShows(t, get(t, p, "queue=q"), "Completed/s – no data yet")
+
+		time.Sleep(10 * time.Second)
+		*stats = fixedStats{
+			Processing: 1,
+			Ready:      2,
+			Scheduled:  3,
+			Delayed:    4,
+			Failing:    5,
+			Adds:       60,
+			Completed:  70,
+		}
+		checkRow(t, get(t, p, ""), "q failing", cells{
+			"Processing":  "1",
+			"Ready":       "2",
+			"Scheduled":   "3",
+			"Delayed":     "4",
+			"Failing":     "5",
+			"Adds/s":      "6.00",
+			"Completed/s": "7.00",
+		})
+		checkShows(t, get(t, p, "queue=q"),
+			"Processing 1", "Ready 2", "Scheduled 3", "Delayed 4", "Failing 5",
+			"Adds/s 6.00", "Completed/s 7.00")
+	})
 }

@@ -1,3 +1,24 @@
+// Package debugpage serves a live view of a process's queues over HTTP. It shows
+// which queues are paused, stalled or discarding work, which items are stuck,
+// failing or postponed, and charts of the last five minutes.
+//
+// The page has no authentication, and items and errors can contain secrets, so
+// give it a loopback listener of its own:
+//
+//	var page debugpage.Page
+//	if err := debugpage.Watch(&page, "orders", &q.Queue); err != nil {
+//		return err
+//	}
+//	go page.Record(ctx)
+//
+//	mux := http.NewServeMux()
+//	mux.Handle("/debug/queues", &page)
+//	go func() { log.Print(http.ListenAndServe("localhost:6060", mux)) }()
+//
+// A worker may be modifying whatever an item points to. The page therefore
+// shows pointers as addresses, and calls no method of an item that contains
+// one. It does call the Error method of an item's latest error, which must not
+// read anything that the next attempt modifies.
 package debugpage
 
 import (
@@ -32,13 +53,28 @@ type Page struct {
 
 	mu     sync.Mutex
 	queues map[string]*watchedQueue // by name
+
+	// rendering is a semaphore that admits one request at a time, so that many
+	// visitors cannot multiply the load on the process.
+	rendering     chan struct{}
+	initRendering sync.Once
 }
 
 // A watchedQueue is a Page's record of one queue.
 type watchedQueue struct {
 	name    string
-	adapter func() queueAdapter // returns nil once the queue is garbage collected
+	source  func() source // returns nil once the queue is garbage collected
 	history history
+}
+
+// A source is a queue of any kind. It may also be an [itemLister].
+type source interface {
+	Stats() typedqueue.Stats
+}
+
+func isShutDown(q source) bool {
+	s, ok := q.(interface{ ShuttingDown() bool })
+	return ok && s.ShuttingDown()
 }
 
 // Watch adds q to p under the given name. For a DelayingQueue or a
@@ -67,9 +103,9 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 	}
 
 	ref := weak.Make(q)
-	return p.register(name, func() queueAdapter {
+	return p.register(name, func() source {
 		if q := ref.Value(); q != nil {
-			return workQueueAdapter[T]{Queue: q}
+			return workQueue[T]{Queue: q}
 		}
 		return nil
 	})
@@ -80,25 +116,16 @@ func Watch[T comparable](p *Page, name string, q *typedqueue.Queue[T]) error {
 // is in use. Unlike Watch, WatchStats keeps q alive until [Page.Remove] is
 // called or another queue takes the name.
 //
-// The page also uses these methods of [typedqueue.FIFO], if q has them:
-//
-//	Keys() []K // for any type K
-//	ShuttingDown() bool
-//
-// A queue with Keys is treated as a FIFO. The page lists its pending keys, and
-// counts the keys that are processing, failing or postponed. A queue without
-// Keys may report zero for the Stats that it cannot measure. For such a queue,
-// the page shows a zero Scheduled, Delayed or Failing as unknown and does not
-// rule out failing items.
+// The page lists no items for such a queue, and does not rule out problems that
+// its Stats may fail to measure. If q has a ShuttingDown method, the page uses
+// that too.
 //
 // The methods of q must be safe for concurrent use.
 func WatchStats(p *Page, name string, q interface{ Stats() typedqueue.Stats }) error {
 	if q == nil {
 		panic("typedqueue: nil queue")
 	}
-
-	adapter := adaptStatsSource(q)
-	return p.register(name, func() queueAdapter { return adapter })
+	return p.register(name, func() source { return q })
 }
 
 // Remove removes the named queue from the page, if it is present. The queue
@@ -109,7 +136,7 @@ func (p *Page) Remove(name string) {
 	delete(p.queues, name)
 }
 
-func (p *Page) register(name string, adapter func() queueAdapter) error {
+func (p *Page) register(name string, source func() source) error {
 	if name == "" || len(name) > maxTextBytes {
 		return fmt.Errorf("debugpage: queue name has %d bytes, want 1 to %d", len(name), maxTextBytes)
 	}
@@ -118,14 +145,14 @@ func (p *Page) register(name string, adapter func() queueAdapter) error {
 	defer p.mu.Unlock()
 
 	if previous, ok := p.queues[name]; ok {
-		if q := previous.adapter(); q != nil && !q.ShuttingDown() {
+		if q := previous.source(); q != nil && !isShutDown(q) {
 			return fmt.Errorf("debugpage: queue name %q is already in use", name)
 		}
 	}
 	if p.queues == nil {
 		p.queues = make(map[string]*watchedQueue)
 	}
-	p.queues[name] = &watchedQueue{name: name, adapter: adapter}
+	p.queues[name] = &watchedQueue{name: name, source: source}
 	return nil
 }
 
@@ -137,7 +164,7 @@ func (p *Page) watchedQueues() []*watchedQueue {
 
 	var queues []*watchedQueue
 	for name, watched := range p.queues {
-		if watched.adapter() == nil {
+		if watched.source() == nil {
 			delete(p.queues, name)
 			continue
 		}

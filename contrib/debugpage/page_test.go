@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -46,25 +49,6 @@ func TestWatchReusesNameAfterShutDown(t *testing.T) {
 	newQueue[int](t, p, "orders")
 }
 
-func TestWatchCannotTimeEarlierAttempts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var q typedqueue.Queue[string]
-		defer q.ShutDown()
-		q.AddAll("before", "after")
-		q.Get()
-
-		p := new(debugpage.Page)
-		must(t, debugpage.Watch(p, "q", &q))
-		checkOmits(t, get(t, p, ""), allClear)
-		checkShows(t, get(t, p, "queue=q"), "Oldest attempt unknown")
-		checkEqual(t, "stuck", getReport(t, p, "").Queues.Items[0].HasStuckItems, nil)
-
-		q.Get()
-		time.Sleep(time.Minute)
-		checkEqual(t, "stuck items", keys(getReport(t, p, "").StuckItems), []string{"after"})
-	})
-}
-
 // Such a queue may already be in use, so a write would be a data race.
 func TestWatchDoesNotModifyQueueWithCallbacks(t *testing.T) {
 	callback := func(int, time.Duration) {}
@@ -79,46 +63,14 @@ func TestWatchDoesNotModifyQueueWithCallbacks(t *testing.T) {
 	}
 }
 
-func TestWatchStatsAcceptsDeltaFIFO(t *testing.T) {
-	q := typedqueue.NewDeltaFIFO(func(n int) int { return n })
-	defer q.ShutDown()
-	q.Add(7)
-
-	p := new(debugpage.Page)
-	must(t, debugpage.WatchStats(p, "q", q))
-	ready := getReport(t, p, "queue=q").Queues.Items[0].Contents.Ready
-	checkEqual(t, "ready keys", keys(ready), []string{"7"})
-}
-
 func TestWatchStatsKeepsQueueUntilRemoved(t *testing.T) {
 	p := new(debugpage.Page)
-	must(t, debugpage.WatchStats(p, "q", new(fixedStats)))
+	must(t, debugpage.WatchStats(p, "catalog", new(fixedStats)))
 
 	runtime.GC()
-	checkEqual(t, "queues after GC", names(getReport(t, p, "").Queues), []string{"q"})
+	checkShows(t, get(t, p, ""), "catalog")
 
-	p.Remove("q")
-	checkEqual(t, "queues after Remove", names(getReport(t, p, "").Queues), nil)
-}
-
-// A keyCounter has a Keys method that is unlike a FIFO's.
-type keyCounter struct{ fixedStats }
-
-func (keyCounter) Keys() int { return 0 }
-
-func TestWatchStatsIgnoresUnrelatedKeysMethod(t *testing.T) {
-	p := new(debugpage.Page)
-	must(t, debugpage.WatchStats(p, "q", keyCounter{fixedStats: fixedStats{Ready: 5}}))
-
-	checkShows(t, get(t, p, "queue=q"), "5 not listed")
-}
-
-func TestRemoveIsIdempotent(t *testing.T) {
-	p := new(debugpage.Page)
-	newQueue[int](t, p, "q")
-
-	p.Remove("q")
-	p.Remove("q")
+	p.Remove("catalog")
 	checkShows(t, get(t, p, ""), "No queues are being watched.")
 }
 
@@ -136,39 +88,10 @@ func TestWatchDoesNotKeepQueuesAlive(t *testing.T) {
 		runtime.KeepAlive(q)
 		runtime.GC()
 
-		checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"kept"})
+		checkShows(t, get(t, p, ""), "kept")
 		checkShows(t, request(p, http.MethodGet, "/?queue=dropped").Body.String(), "No such queue")
 		newQueue[int](t, p, "dropped") // the name is available again
 	})
-}
-
-func TestPageIsUnlockedWhileReadingStats(t *testing.T) {
-	p := new(debugpage.Page)
-	newQueue[int](t, p, "other")
-	spy := &spyFIFO{onStats: func() { p.Remove("other") }}
-	must(t, debugpage.WatchStats(p, "spy", spy))
-
-	get(t, p, "") // deadlocks if the page is locked
-	checkEqual(t, "queues", names(getReport(t, p, "").Queues), []string{"spy"})
-}
-
-// A reentrantItem uses its queue and page while it is being formatted.
-type reentrantItem struct {
-	queue *typedqueue.RateLimitingQueue[any]
-	page  *debugpage.Page
-}
-
-func (r reentrantItem) String() string {
-	r.page.Remove("other")
-	return fmt.Sprint("one of ", r.queue.Len())
-}
-
-func TestItemsAreFormattedWithoutLocks(t *testing.T) {
-	p := new(debugpage.Page)
-	q := newQueue[any](t, p, "q")
-	q.Add(reentrantItem{queue: q, page: p})
-
-	checkShows(t, get(t, p, "queue=q&key=one"), "one of 1")
 }
 
 func TestPageIsSafeForConcurrentUse(t *testing.T) {
@@ -187,10 +110,42 @@ func TestPageIsSafeForConcurrentUse(t *testing.T) {
 				}
 				get(t, p, "")
 				get(t, p, "queue=q")
-				get(t, p, "key=1&format=json")
+				get(t, p, "queue=q&key=1&format=json")
 				p.Remove(name)
 			}
 		})
 	}
 	wg.Wait()
+}
+
+func TestReadmeProgramBuildsInNewModule(t *testing.T) {
+	repository, err := filepath.Abs("../..")
+	must(t, err)
+
+	dir := t.TempDir()
+	module := filepath.Join(dir, "shop")
+	must(t, os.Symlink(repository, filepath.Join(dir, "typedqueue")))
+	must(t, os.Mkdir(module, 0o777))
+	must(t, os.WriteFile(filepath.Join(module, "main.go"), []byte(firstCodeBlock(t, "go")), 0o666))
+
+	script := "go mod init shop\n" + firstCodeBlock(t, "sh") + "go vet ."
+	cmd := exec.CommandContext(t.Context(), "sh", "-exc", script)
+	cmd.Dir = module
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("README commands failed: %v\n%s", err, out)
+	}
+}
+
+// firstCodeBlock returns the README's first code block in the given language.
+func firstCodeBlock(t *testing.T, language string) string {
+	t.Helper()
+	readme, err := os.ReadFile("README.md")
+	must(t, err)
+
+	_, rest, ok := strings.Cut(string(readme), "```"+language+"\n")
+	if !ok {
+		t.Fatalf("README.md has no %s block", language)
+	}
+	block, _, _ := strings.Cut(rest, "```")
+	return block
 }

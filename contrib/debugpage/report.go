@@ -3,242 +3,266 @@ package debugpage
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
+
+	"example.com/typedqueue"
 )
 
-// A report is the data behind a response, in either HTML or JSON. The package
-// documentation describes the fields of a report and of the types nested in it.
+// A report is the data behind a response, in either HTML or JSON.
 type report struct {
-	Title          string             `json:"title"`
-	At             time.Time          `json:"at"`
-	StuckAfter     duration           `json:"stuckAfterSeconds"`
-	PausedQueues   list[*queueReport] `json:"pausedQueues"`
-	StalledQueues  list[*queueReport] `json:"stalledQueues"`
-	StuckItems     list[item]         `json:"stuckItems"`
-	FailingItems   list[item]         `json:"failingItems"`
-	PostponedItems list[item]         `json:"postponedItems"`
-	Queues         list[*queueReport] `json:"queues"`
-
-	Params   requestParams  `json:"-"`
-	selected []*queueReport // like Queues.Items, but not truncated
+	Title      string         `json:"title"`
+	At         time.Time      `json:"at"`
+	StuckAfter duration       `json:"stuckAfterSeconds"`
+	Queues     []*queueReport `json:"queues"` // most urgent first
+	Params     requestParams  `json:"-"`
 }
 
-// A queueReport describes one queue in a report.
+// A queueReport describes one queue.
 type queueReport struct {
-	Name          string  `json:"name"`
-	StatsOnly     bool    `json:"statsOnly,omitempty"`
-	ShutDown      bool    `json:"shutDown"`
-	Paused        bool    `json:"paused"`
-	Stalled       verdict `json:"stalled"`
-	HasStuckItems verdict `json:"hasStuckItems"`
-	Postponing    verdict `json:"postponing"`
+	Name      string           `json:"name"`
+	Problems  []problem        `json:"problems,omitempty"` // most urgent first
+	Caveat    string           `json:"caveat,omitempty"`   // why there may be other problems
+	ShutDown  bool             `json:"shutDown,omitempty"`
+	StatsOnly bool             `json:"statsOnly,omitempty"` // added by WatchStats
+	Stats     typedqueue.Stats `json:"stats"`
 
-	LongestProcessing duration `json:"longestProcessingSeconds,omitempty"`
-	UnfinishedWork    duration `json:"unfinishedWorkSeconds,omitempty"`
+	Stuck     list `json:"stuck,omitzero"`
+	Failing   list `json:"failing,omitzero"`
+	Postponed list `json:"postponed,omitzero"`
 
-	Ready      int `json:"ready"`
-	Processing int `json:"processing"`
-	Scheduled  int `json:"scheduled"`
-	Delayed    int `json:"delayed"`
-	Failing    int `json:"failing"`
-
-	Adds           counterReport `json:"adds"`
-	Deduplicated   counterReport `json:"deduplicated"`
-	Rejected       counterReport `json:"rejected"`
-	Completed      counterReport `json:"completed"`
-	Succeeded      counterReport `json:"succeeded"`
-	Retries        counterReport `json:"retries"`
-	Postponed      counterReport `json:"postponed"`
-	Discarded      counterReport `json:"discarded"`
-	UnmatchedDones counterReport `json:"unmatchedDones"`
-	RatePeriod     duration      `json:"ratePeriodSeconds"`
-
-	Contents *contentsReport `json:"contents,omitempty"`
+	// The overview leaves these out.
+	Processing list                    `json:"processing,omitzero"`
+	Ready      list                    `json:"ready,omitzero"`
+	Waiting    list                    `json:"waiting,omitzero"`
+	Groups     []typedqueue.GroupStats `json:"largestGroups,omitempty"`
 
 	observation observation
 }
 
-// A counterReport is the value of a Stats counter and its recent rate.
-type counterReport struct {
-	Total     uint64   `json:"total"`
-	PerSecond *float64 `json:"perSecond"` // nil without an earlier sample within rateWindow
+// A list holds the first of a queue's items in some state.
+type list struct {
+	Total      int    `json:"total"`                // including the items that are not listed
+	LowerBound bool   `json:"lowerBound,omitempty"` // there may be more than Total
+	Items      []item `json:"items,omitempty"`
 }
 
-// A contentsReport lists a queue's items by state.
-type contentsReport struct {
-	Processing list[item] `json:"processing"`
-	Ready      list[item] `json:"ready"`
-	Waiting    list[item] `json:"waiting"`
+// An item is a row of a list. Fields that do not apply are zero.
+type item struct {
+	Queue    string   `json:"-"`
+	Key      string   `json:"key"`
+	KeyBytes int      `json:"keyBytes,omitempty"`   // the full length of a truncated Key
+	Position int      `json:"position,omitempty"`   // among the ready items, from 1
+	Age      duration `json:"ageSeconds,omitempty"` // of the attempt in flight
+	DueIn    duration `json:"dueInSeconds,omitempty"`
+	Failures int      `json:"failures,omitempty"`
+	Error    string   `json:"error,omitempty"`
+
+	// These are formatted only if needed.
+	value any
+	err   error
 }
+
+// A problem is something wrong with a queue. The README defines each of them.
+type problem struct {
+	Name     string
+	Critical bool
+}
+
+// MarshalText encodes p as its name.
+func (p problem) MarshalText() ([]byte, error) { return []byte(p.Name), nil }
 
 // buildReport samples the queues and describes those that params selects.
 func (p *Page) buildReport(params requestParams) *report {
-	observations := p.observe()
-
-	var selected, paused, stalled []*queueReport
-	for _, o := range observations {
-		if !params.selects(o.name) {
-			continue
-		}
-		qr := newQueueReport(o, p.stuckAfter())
-		selected = append(selected, qr)
-		if qr.Paused {
-			paused = append(paused, qr)
-		}
-		if qr.Stalled.Confirmed() {
-			stalled = append(stalled, qr)
-		}
-	}
-	slices.SortStableFunc(selected, mostUrgentFirst)
-
-	maxQueues := params.listLimit()
-	if params.Queue != "" {
-		maxQueues = len(selected) // several names can have the same escaped form
-	}
-	noItems := newList[item](nil, params, 0)
 	r := &report{
-		Title:          cmp.Or(p.Title, "Queues"),
-		At:             time.Now().UTC(),
-		StuckAfter:     duration(p.stuckAfter()),
-		PausedQueues:   newList(paused, params, maxQueues),
-		StalledQueues:  newList(stalled, params, maxQueues),
-		StuckItems:     noItems,
-		FailingItems:   noItems,
-		PostponedItems: noItems,
-		Queues:         newList(selected, params, maxQueues),
-		Params:         params,
-		selected:       selected,
+		Title:      cmp.Or(p.Title, "Queues"),
+		At:         time.Now().UTC(),
+		StuckAfter: duration(p.stuckAfter()),
+		Queues:     []*queueReport{},
+		Params:     params,
 	}
-	r.Queues.Total = len(observations)
-
-	r.listProblems()
-	if params.Queue != "" || params.KeyFilter != "" {
-		r.listContents()
+	for _, o := range p.observe() {
+		// A form cannot submit every byte, so it sends the name as displayed.
+		if params.Queue == "" || params.Queue == o.name || params.Queue == escape(o.name) {
+			r.Queues = append(r.Queues, r.describe(o))
+		}
 	}
+	slices.SortStableFunc(r.Queues, func(a, b *queueReport) int {
+		return cmp.Compare(b.urgency(), a.urgency())
+	})
 	return r
-}
-
-// newQueueReport derives a queue's rates and problems from an observation.
-func newQueueReport(o observation, stuckAfter time.Duration) *queueReport {
-	now := o.current
-	before, period := o.baseline()
-	newCounter := func(from, to uint64) counterReport {
-		if period == 0 {
-			return counterReport{Total: to}
-		}
-		perSecond := rate(from, to, period)
-		return counterReport{Total: to, PerSecond: &perSecond}
-	}
-
-	_, statsOnly := o.queue.(statsAdapter)
-	return &queueReport{
-		Name:          o.name,
-		StatsOnly:     statsOnly,
-		ShutDown:      o.queue.ShuttingDown(),
-		Paused:        now.Paused,
-		Stalled:       o.stalled(),
-		HasStuckItems: o.stuck(stuckAfter),
-		Postponing:    o.postponing(),
-
-		LongestProcessing: duration(now.LongestProcessing),
-		UnfinishedWork:    duration(now.UnfinishedWork),
-
-		Ready:      now.Ready,
-		Processing: now.Processing,
-		Scheduled:  now.Scheduled,
-		Delayed:    now.Delayed,
-		Failing:    now.Failing,
-
-		Adds:           newCounter(before.Adds, now.Adds),
-		Deduplicated:   newCounter(before.Deduplicated, now.Deduplicated),
-		Rejected:       newCounter(before.Rejected, now.Rejected),
-		Completed:      newCounter(before.Completed, now.Completed),
-		Succeeded:      newCounter(before.Succeeded, now.Succeeded),
-		Retries:        newCounter(before.Retries, now.Retries),
-		Postponed:      newCounter(before.Postponed, now.Postponed),
-		Discarded:      newCounter(before.Discarded, now.Discarded),
-		UnmatchedDones: newCounter(before.UnmatchedDones, now.UnmatchedDones),
-		RatePeriod:     duration(period),
-
-		observation: o,
-	}
-}
-
-// A severity ranks the worst problem that a queue has.
-type severity int
-
-const (
-	severityNone severity = iota
-	severityRetrying
-	severityStuck
-	severityHalted
-)
-
-func (qr *queueReport) severity() severity {
-	switch {
-	case qr.Paused || qr.Stalled.Confirmed():
-		return severityHalted
-	case qr.HasStuckItems.Confirmed():
-		return severityStuck
-	case qr.Failing > 0 || qr.Postponing.Confirmed():
-		return severityRetrying
-	default:
-		return severityNone
-	}
-}
-
-func mostUrgentFirst(a, b *queueReport) int {
-	if a.severity() == severityStuck && b.severity() == severityStuck {
-		return cmp.Compare(b.LongestProcessing, a.LongestProcessing)
-	}
-	return cmp.Compare(b.severity(), a.severity())
-}
-
-func oldestFirst(a, b item) int       { return cmp.Compare(b.Age, a.Age) }
-func mostFailuresFirst(a, b item) int { return cmp.Compare(b.Failures, a.Failures) }
-func soonestFirst(a, b item) int      { return cmp.Compare(a.DueIn, b.DueIn) }
-
-// listProblems collects the stuck, failing and postponed items of all selected
-// queues, including the queues beyond the limit.
-func (r *report) listProblems() {
-	limit := r.Params.problemLimit()
-	for _, qr := range r.selected {
-		mayHaveFailing := qr.Failing > 0 || qr.StatsOnly
-		if !qr.HasStuckItems.Confirmed() && !mayHaveFailing && !qr.observation.mayHavePostponedItems() {
-			continue
-		}
-
-		s := qr.observation.snapshot()
-		take := func(items lazyItems) list[item] { return listItems(qr.Name, items, r.Params, limit) }
-		r.StuckItems.merge(take(s.stuck), limit, oldestFirst)
-		r.FailingItems.merge(take(s.failing), limit, mostFailuresFirst)
-		r.PostponedItems.merge(take(s.postponed), limit, soonestFirst)
-	}
-}
-
-// listContents lists the items of the queues that are shown. To bound the size
-// of the response, a search across queues yields at most maxLimit items in all.
-func (r *report) listContents() {
-	remaining := maxLimit
-	take := func(qr *queueReport, items lazyItems) list[item] {
-		l := listItems(qr.Name, items, r.Params, min(r.Params.listLimit(), remaining))
-		if r.Params.Queue == "" {
-			remaining -= len(l.Items)
-		}
-		return l
-	}
-
-	for _, qr := range r.Queues.Items {
-		s := qr.observation.snapshot()
-		qr.Contents = &contentsReport{
-			Processing: take(qr, s.processing),
-			Ready:      take(qr, s.ready),
-			Waiting:    take(qr, s.waiting),
-		}
-	}
 }
 
 // NotFound reports whether the request names a queue that does not exist.
 func (r *report) NotFound() bool {
-	return r.Params.Queue != "" && len(r.selected) == 0
+	return r.Params.Queue != "" && len(r.Queues) == 0
+}
+
+func (r *report) describe(o observation) *queueReport {
+	stats := o.current.Stats
+	lister, hasItems := o.queue.(itemLister)
+	qr := &queueReport{
+		Name:        o.name,
+		ShutDown:    isShutDown(o.queue),
+		StatsOnly:   !hasItems,
+		Stats:       stats,
+		observation: o,
+	}
+
+	stuck := duration(stats.LongestProcessing) >= r.StuckAfter
+	switch {
+	case !hasItems:
+		qr.Failing = list{Total: stats.Failing}
+		if stuck {
+			qr.Stuck = list{Total: 1, LowerBound: stats.Processing > 1}
+		}
+		// In a FIFO, a delayed key that is not failing has been postponed.
+		if stats.Postponed > 0 && stats.Delayed > stats.Failing {
+			qr.Postponed = list{Total: stats.Delayed - stats.Failing, LowerBound: stats.Failing > 0}
+		}
+	case r.Params.Queue != "" || stuck || stats.Failing > 0 || stats.Postponed > 0:
+		lister.listItems(qr, r.Params, r.StuckAfter)
+	}
+
+	qr.diagnose()
+	return qr
+}
+
+// diagnose sets qr.Problems and qr.Caveat.
+func (qr *queueReport) diagnose() {
+	addIf := func(found bool, p problem) {
+		if found {
+			qr.Problems = append(qr.Problems, p)
+		}
+	}
+	stalled, stallKnown := qr.observation.stalled()
+	addIf(qr.Stats.Paused, problem{Name: "paused", Critical: true})
+	addIf(stalled, problem{Name: "stalled", Critical: true})
+	addIf(qr.observation.discardedRecently(), problem{Name: "discarded", Critical: true})
+	addIf(qr.Stuck.Total > 0, problem{Name: "stuck", Critical: true})
+	addIf(qr.Failing.Total > 0, problem{Name: "failing"})
+	addIf(qr.Postponed.Total > 0, problem{Name: "postponed"})
+
+	switch {
+	case !stallKnown:
+		qr.Caveat = "has too few samples to rule out a stall"
+	case qr.Stats.Processing > 0 && qr.Stats.LongestProcessing == 0:
+		qr.Caveat = "does not report the age of its attempts"
+	case qr.StatsOnly && qr.Stats.Retries > 0 && qr.Stats.Failing == 0 && qr.Stats.Succeeded == 0:
+		// Unlike a FIFO, a client-go queue does not learn of results.
+		qr.Caveat = "has retried items and may not count those still failing"
+	}
+}
+
+// urgency ranks a queue by its worst problem.
+func (qr *queueReport) urgency() int {
+	switch {
+	case len(qr.Problems) == 0:
+		return 0
+	case !qr.Problems[0].Critical:
+		return 1
+	default:
+		return 2
+	}
+}
+
+// An itemLister is a [workQueue] with its item type erased.
+type itemLister interface {
+	// listItems fills in the lists of qr.
+	listItems(qr *queueReport, params requestParams, stuckAfter duration)
+}
+
+// A workQueue is a queue that was passed to [Watch].
+type workQueue[T comparable] struct {
+	*typedqueue.Queue[T]
+}
+
+func (q workQueue[T]) listItems(qr *queueReport, params requestParams, stuckAfter duration) {
+	n := params.Limit + 1 // the extra item shows whether there are more
+	if params.Key != "" {
+		n = searchDepth
+	}
+	s := q.SnapshotN(n)
+
+	// Where the snapshot is cut short, the total comes from a gauge, if any.
+	newList := func(items []item, gauge int, exact bool) list {
+		l := list{Total: len(items), Items: selectItems(items, qr.Name, params)}
+		if len(items) == n {
+			l.Total = max(n, gauge)
+			l.LowerBound = !exact
+		}
+		return l
+	}
+
+	var processing, stuck []item
+	for _, p := range s.Processing {
+		it := item{value: p.Item, Age: duration(p.Age)}
+		processing = append(processing, it)
+		if it.Age >= stuckAfter {
+			stuck = append(stuck, it)
+		}
+	}
+	failing := waitingItems(s.Failing)
+	slices.SortStableFunc(failing, worstFirst)
+
+	qr.Stuck = newList(stuck, 0, false)
+	qr.Failing = newList(failing, qr.Stats.Failing, true)
+	qr.Postponed = newList(waitingItems(s.Postponed), 0, false)
+	if params.Queue == "" {
+		return
+	}
+
+	ready := make([]item, len(s.Ready))
+	for i, value := range s.Ready {
+		ready[i] = item{value: value, Position: i + 1}
+	}
+	qr.Ready = newList(ready, qr.Stats.Ready, true)
+	qr.Processing = newList(processing, qr.Stats.Processing, true)
+
+	// An item can be both scheduled and delayed.
+	numWaiting := max(qr.Stats.Scheduled, qr.Stats.Delayed)
+	qr.Waiting = newList(waitingItems(s.Waiting), numWaiting, qr.Stats.Scheduled == 0)
+
+	for _, g := range s.Groups[:min(len(s.Groups), params.Limit)] {
+		g.Name = firstLine(g.Name)
+		qr.Groups = append(qr.Groups, g)
+	}
+}
+
+func waitingItems[T comparable](waiting []typedqueue.WaitingItem[T]) []item {
+	items := make([]item, len(waiting))
+	for i, w := range waiting {
+		items[i] = item{value: w.Item, err: w.Err, DueIn: duration(w.DueIn), Failures: w.Failures}
+	}
+	return items
+}
+
+// worstFirst orders stuck items by age, and failing items by their failures.
+func worstFirst(a, b item) int {
+	return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(b.Failures, a.Failures))
+}
+
+// selectItems returns the items that params asks for, with their text set.
+func selectItems(items []item, queueName string, params requestParams) []item {
+	var selected []item
+	for _, it := range items {
+		if len(selected) == params.Limit {
+			break
+		}
+		key := formatItem(it.value)
+		if !strings.Contains(key, params.Key) {
+			continue
+		}
+
+		it.Queue = queueName
+		it.Key = truncate(key)
+		if len(it.Key) < len(key) {
+			it.KeyBytes = len(key)
+		}
+		if it.err != nil {
+			it.Error = formatError(it.err)
+		}
+		selected = append(selected, it)
+	}
+	return selected
 }

@@ -2,13 +2,12 @@ package debugpage
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
-	_ "embed"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"html/template"
-	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -17,25 +16,88 @@ import (
 	"strings"
 )
 
-// The style sheet and the script are inlined, so the page needs only one URL.
-var (
-	//go:embed page.html
-	pageHTML string
+// ServeHTTP serves the page, under any path. It accepts these query parameters:
+//
+//	queue=NAME    show one queue in detail instead of the overview
+//	key=TEXT      with queue, show only the items that contain TEXT, among the
+//	              first 5000 of each list
+//	limit=N       show up to N rows of each list, from 1 to 1000; the default is 10
+//	refresh=off   do not refresh automatically
+//	format=json   respond with JSON
+//
+// It responds with status 400 to invalid parameters, 403 to a host that
+// [Page.Hosts] does not allow, 404 to an unknown queue, and 405 to methods other
+// than GET and HEAD.
+func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	for name, value := range securityHeaders {
+		w.Header().Set(name, value)
+	}
 
-	//go:embed page.css
-	pageCSS string
+	if host := (&url.URL{Host: r.Host}).Hostname(); !p.allowsHost(host) {
+		msg := fmt.Sprintf("host %q is not allowed: use localhost or add it to Page.Hosts", host)
+		http.Error(w, msg, http.StatusForbidden)
+		return
+	}
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
+		return
+	}
+	params, err := parseParams(r.URL.RawQuery)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
 
-	//go:embed page.js
-	pageJS string
-)
+	body, status, err := p.render(r.Context(), params)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	contentType := "text/html; charset=utf-8"
+	if params.JSON {
+		contentType = "application/json"
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.WriteHeader(status)
+	w.Write(body)
+}
 
-var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
-	"style":   func() template.CSS { return template.CSS(pageCSS) },
-	"script":  func() template.JS { return template.JS(pageJS) },
-	"escape":  escape,
-	"count":   formatCount[int],
-	"count64": formatCount[uint64],
-}).Parse(pageHTML))
+// render waits for its turn, and then builds a report and encodes it. It writes
+// to memory so that a slow client cannot hold up the others.
+func (p *Page) render(ctx context.Context, params requestParams) (body []byte, status int, err error) {
+	p.initRendering.Do(func() { p.rendering = make(chan struct{}, 1) })
+	select {
+	case p.rendering <- struct{}{}:
+		defer func() { <-p.rendering }()
+	case <-ctx.Done():
+		return nil, 0, ctx.Err()
+	}
+
+	report := p.buildReport(params)
+	status = http.StatusOK
+	if report.NotFound() {
+		status = http.StatusNotFound
+	}
+
+	var buf bytes.Buffer
+	if params.JSON {
+		enc := json.NewEncoder(&buf)
+		enc.SetIndent("", "\t")
+		err = enc.Encode(report)
+	} else {
+		err = pageTemplate.Execute(&buf, report)
+	}
+	return buf.Bytes(), status, err
+}
+
+func (p *Page) allowsHost(host string) bool {
+	if addr, err := netip.ParseAddr(host); err == nil && addr.IsLoopback() {
+		return true
+	}
+	isHost := func(name string) bool { return strings.EqualFold(name, host) }
+	return isHost("localhost") || slices.ContainsFunc(p.Hosts, isHost)
+}
 
 // securityHeaders are sent with every response.
 var securityHeaders = map[string]string{
@@ -63,70 +125,104 @@ func hashSource(content string) string {
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-// ServeHTTP serves the page. It responds with status 400 to invalid parameters,
-// 403 to a host that [Page.Hosts] does not allow, 404 to an unknown queue, and
-// 405 to methods other than GET and HEAD.
-func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	for name, value := range securityHeaders {
-		w.Header().Set(name, value)
-	}
+const (
+	defaultLimit = 10
+	maxLimit     = 1000
+	searchDepth  = 5000 // how much of each list a search covers
+)
 
-	if host := (&url.URL{Host: r.Host}).Hostname(); !p.allowsHost(host) {
-		msg := fmt.Sprintf("host %q is not allowed: use localhost or add it to Page.Hosts", host)
-		http.Error(w, msg, http.StatusForbidden)
-		return
-	}
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
-		return
-	}
-	params, err := parseParams(r.URL.RawQuery)
+// requestParams holds the query parameters that [Page.ServeHTTP] describes.
+type requestParams struct {
+	Queue     string
+	Key       string
+	Limit     int
+	NoRefresh bool
+	JSON      bool
+}
+
+// parseParams parses a URL's query string. It ignores unknown parameters.
+func parseParams(query string) (requestParams, error) {
+	values, err := url.ParseQuery(query)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		return requestParams{}, err
 	}
 
-	report := p.buildReport(params)
-	status := http.StatusOK
-	if report.NotFound() {
-		status = http.StatusNotFound
+	p := requestParams{
+		Queue:     values.Get("queue"),
+		Key:       values.Get("key"),
+		Limit:     defaultLimit,
+		NoRefresh: values.Get("refresh") == "off",
+		JSON:      values.Get("format") == "json",
 	}
-	contentType, render := "text/html; charset=utf-8", renderHTML
-	if params.JSON {
-		contentType, render = "application/json", renderJSON
+	if p.Key != "" && p.Queue == "" {
+		return requestParams{}, errors.New("key requires queue")
 	}
-
-	// Render into a buffer, so that a slow client does not keep the queues and
-	// their snapshots alive.
-	var body bytes.Buffer
-	if err := render(&body, report); err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
+	if values.Get("refresh") != "" && !p.NoRefresh {
+		return requestParams{}, errors.New(`refresh must be "off" or omitted`)
 	}
-	w.Header().Set("Content-Type", contentType)
-	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
-	w.WriteHeader(status)
-	w.Write(body.Bytes())
+	if values.Get("format") != "" && !p.JSON {
+		return requestParams{}, errors.New(`format must be "json" or omitted`)
+	}
+	if limit := values.Get("limit"); limit != "" {
+		p.Limit, err = strconv.Atoi(limit)
+		if err != nil || p.Limit < 1 || p.Limit > maxLimit {
+			return requestParams{}, fmt.Errorf("limit must be a number from 1 to %d", maxLimit)
+		}
+	}
+	return p, nil
 }
 
-func (p *Page) allowsHost(host string) bool {
-	if addr, err := netip.ParseAddr(host); err == nil && addr.IsLoopback() {
-		return true
-	}
-	isHost := func(name string) bool { return strings.EqualFold(name, host) }
-	return isHost("localhost") || slices.ContainsFunc(p.Hosts, isHost)
+// OverviewURL returns the URL of the overview.
+func (p requestParams) OverviewURL() string {
+	return requestParams{Limit: p.Limit, NoRefresh: p.NoRefresh}.url()
 }
 
-func renderHTML(w io.Writer, r *report) error {
-	return pageTemplate.Execute(w, r)
+// QueueURL returns the URL of the named queue's page.
+func (p requestParams) QueueURL(name string) string {
+	p.Queue = escape(name)
+	return p.url()
 }
 
-func renderJSON(w io.Writer, r *report) error {
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "\t")
-	if r.NotFound() {
-		return enc.Encode(map[string]string{"error": "no such queue"})
+// ToggleRefreshURL returns the URL that turns refreshing off, or back on.
+func (p requestParams) ToggleRefreshURL() string {
+	p.NoRefresh = !p.NoRefresh
+	return p.url()
+}
+
+// JSONURL returns the URL of the same report in JSON.
+func (p requestParams) JSONURL() string {
+	p.JSON = true
+	p.NoRefresh = false
+	return p.url()
+}
+
+// MoreURL returns the URL with the highest limit, or "" if p already has the
+// highest limit.
+func (p requestParams) MoreURL() string {
+	if p.Limit == maxLimit {
+		return ""
 	}
-	return enc.Encode(r)
+	p.Limit = maxLimit
+	return p.url()
+}
+
+// url encodes p as a relative URL.
+func (p requestParams) url() string {
+	values := make(url.Values)
+	if p.Queue != "" {
+		values.Set("queue", p.Queue)
+	}
+	if p.Key != "" {
+		values.Set("key", p.Key)
+	}
+	if p.Limit != defaultLimit {
+		values.Set("limit", strconv.Itoa(p.Limit))
+	}
+	if p.NoRefresh {
+		values.Set("refresh", "off")
+	}
+	if p.JSON {
+		values.Set("format", "json")
+	}
+	return "?" + values.Encode()
 }

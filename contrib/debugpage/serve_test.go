@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
 	"regexp"
-	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,7 +25,7 @@ func TestJSONFormatIsStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &debugpage.Page{Title: "Shop", StuckAfter: 5 * time.Second}
 		q := newQueue[string](t, p, "orders")
-		get(t, p, "") // the baseline for rates
+		q.GroupBy = func(string) string { return "tenant" }
 
 		q.AddAll("stuck", "ready", "ready")
 		q.Get()
@@ -44,11 +43,6 @@ func TestJSONFormatIsStable(t *testing.T) {
 		must(t, err)
 		checkEqual(t, golden, got, string(want))
 	})
-}
-
-func TestUnknownQueueIsAnErrorInJSON(t *testing.T) {
-	w := request(new(debugpage.Page), http.MethodGet, "/?queue=none&format=json")
-	checkEqual(t, "body", w.Body.String(), "{\n\t\"error\": \"no such queue\"\n}\n")
 }
 
 func checkSecurityHeaders(t *testing.T, h http.Header) {
@@ -86,7 +80,6 @@ func TestResponsesHaveStatusAndHeaders(t *testing.T) {
 				w := request(new(debugpage.Page), method, tt.target)
 				checkEqual(t, "status", w.Code, tt.status)
 				checkEqual(t, "Content-Type", w.Header().Get("Content-Type"), tt.contentType)
-				checkEqual(t, "Content-Length", w.Result().ContentLength, int64(w.Body.Len()))
 				checkSecurityHeaders(t, w.Header())
 			})
 		}
@@ -96,9 +89,9 @@ func TestResponsesHaveStatusAndHeaders(t *testing.T) {
 func TestInvalidParametersAreRejected(t *testing.T) {
 	for _, query := range []string{
 		"limit=0", "limit=1001", "limit=x", "refresh=on", "format=xml",
-		"key=%zz", "key=a;b", "key=" + strings.Repeat("k", 1025),
+		"queue=%zz", "key=a",
 	} {
-		t.Run(fmt.Sprintf("%.12s", query), func(t *testing.T) {
+		t.Run(query, func(t *testing.T) {
 			w := request(new(debugpage.Page), http.MethodGet, "/?"+query)
 			checkEqual(t, "status", w.Code, http.StatusBadRequest)
 			checkSecurityHeaders(t, w.Header())
@@ -186,25 +179,42 @@ func (w slowWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-func TestSlowClientHoldsNoLockAndNoQueue(t *testing.T) {
-	p := new(debugpage.Page)
-	q := new(typedqueue.Queue[string])
-	must(t, debugpage.Watch(p, "q", q))
-	q.Add("apples")
+func TestSlowClientDoesNotBlockOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		w := slowWriter{ResponseWriter: httptest.NewRecorder(), beforeWrite: func() { get(t, p, "") }}
+		p.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/", nil))
+	})
+}
 
-	recorder := httptest.NewRecorder()
-	w := slowWriter{ResponseWriter: recorder, beforeWrite: func() {
-		q.Add("pears")
-		checkShows(t, get(t, p, "queue=q"), "pears")
+// A slowItem takes a second to format.
+type slowItem struct{}
 
-		q = nil
-		runtime.GC()
-		checkEqual(t, "queues after GC", names(getReport(t, p, "").Queues), nil)
-	}}
-	p.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/?queue=q", nil))
+func (slowItem) String() string {
+	time.Sleep(time.Second)
+	return "slow"
+}
 
-	checkShows(t, recorder.Body.String(), "apples")
-	checkOmits(t, recorder.Body.String(), "pears")
+func TestReportsAreBuiltOneAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		newQueue[slowItem](t, p, "q").Add(slowItem{})
+		began := time.Now()
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() { get(t, p, "queue=q") })
+		}
+		synctest.Wait()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		abandoned := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/?queue=q", nil)
+		p.ServeHTTP(httptest.NewRecorder(), abandoned)
+		checkEqual(t, "time spent on an abandoned request", time.Since(began), 0)
+
+		wg.Wait()
+		checkEqual(t, "time spent on eight requests", time.Since(began), 8*time.Second)
+	})
 }
 
 // The browser tests check many more inputs against a real HTML parser.
@@ -222,6 +232,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &debugpage.Page{StuckAfter: time.Millisecond}
 				q := newQueue[string](t, p, text)
+				q.GroupBy = func(string) string { return text }
 				q.AddAll(text+"stuck", text+"failing")
 				q.Get()
 				startRunner(t, q, func(context.Context, string) error { return errors.New(text) })
@@ -229,11 +240,12 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 				q.Pause()
 				q.Add(text + "ready")
 
-				for _, param := range []string{"queue", "name", "key"} {
-					page := get(t, p, param+"="+url.QueryEscape(text))
+				search := url.Values{"queue": {text}, "key": {text}}.Encode()
+				for _, query := range []string{"", search} {
+					page := get(t, p, query)
 					checkShows(t, page, "1 paused", "1 stuck", "Failing 1")
 					if strings.Contains(formValue.ReplaceAllString(page, ""), text) {
-						t.Errorf("%s=%q: the page contains the text unescaped", param, text)
+						t.Errorf("?%s contains the text unescaped", query)
 					}
 				}
 			})

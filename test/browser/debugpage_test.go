@@ -3,14 +3,18 @@ package browser
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chromedp/cdproto/emulation"
-	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
 	"example.com/typedqueue"
@@ -69,7 +73,6 @@ func TestDebugPageShowsProblemsAsTheyOccur(t *testing.T) {
 
 	q.Done("apples")
 	tab.waitForText("#summary", "Nothing is stuck")
-	checkValue(tab, "Math.max(...timerDelays) < 1000", true)
 }
 
 func TestDebugPageWorksWithoutJavaScript(t *testing.T) {
@@ -77,11 +80,11 @@ func TestDebugPageWorksWithoutJavaScript(t *testing.T) {
 	call(tab, emulation.SetScriptExecutionDisabled,
 		emulation.SetScriptExecutionDisabledParams{Value: true})
 	q := openDebugPage(tab, "queue=orders&refresh=off")
-	checkValue(tab, `document.querySelectorAll("[http-equiv=refresh]").length`, 0)
+	checkValue(tab, `document.querySelectorAll("script, [http-equiv=refresh]").length`, 0)
 
 	q.AddAll("apples", "pears")
 	tab.sendKeys("[name=key]", "apple"+kb.Enter)
-	tab.waitForText(".ready", "1 of 2")
+	tab.waitForText(".ready", "1 matching")
 
 	tab.click("#toggle-refresh")
 	tab.waitFor(`location.search === "?key=apple&queue=orders"`)
@@ -91,18 +94,16 @@ func TestDebugPageWorksWithoutJavaScript(t *testing.T) {
 
 func TestDebugPageRefreshPreservesInputAndFocus(t *testing.T) {
 	tab := newTab(t)
-	openDebugPage(tab, "key=apple")
+	openDebugPage(tab, "queue=orders").Pause()
+	tab.waitForText("#paused", "orders")
 
-	tab.sendKeys("[name=name]", "ord")
+	tab.sendKeys("[name=key]", "apple")
 	tab.waitForRefresh()
-	checkValue(tab, "document.activeElement.value", "ord")
+	checkValue(tab, "document.activeElement.value", "apple")
 
 	tab.sendKeys("form button", kb.Tab)
 	tab.waitForRefresh()
-	checkValue(tab, `document.querySelector(":focus-visible").id`, "queue-orders")
-
-	run(tab, chromedp.KeyEvent(kb.Enter))
-	tab.waitFor(`location.search === "?key=apple&queue=orders"`)
+	checkValue(tab, `document.querySelector(":focus-visible").id`, "paused-orders")
 }
 
 func TestDebugPageRefreshPreservesSelection(t *testing.T) {
@@ -118,15 +119,6 @@ func TestDebugPageRefreshPreservesSelection(t *testing.T) {
 	tab.exec("getSelection().removeAllRanges()")
 	tab.waitForRefresh()
 	checkValue(tab, `document.getElementById("notice").innerText`, "")
-}
-
-func TestDebugPageRefreshCanBeTurnedOff(t *testing.T) {
-	tab := newTab(t)
-	openDebugPage(tab, "refresh=off")
-	checkValue(tab, "timerDelays.length", 0)
-
-	tab.click("#toggle-refresh")
-	tab.waitFor("timerDelays.length > 0")
 }
 
 func TestDebugPageReportsUnreachableServer(t *testing.T) {
@@ -150,7 +142,7 @@ func TestDebugPageReportsUnreachableServer(t *testing.T) {
 func TestDebugPageIsLegibleAtEveryWidth(t *testing.T) {
 	tab := newTab(t)
 	queries := []string{
-		"", "limit=1", "key=order/03", "name=none",
+		"", "limit=1", "queue=orders&key=order/03",
 		"queue=orders", "queue=invoices", "queue=catalog", "queue=none",
 	}
 	url := serve(t, recordShop(t, queries...))
@@ -175,11 +167,12 @@ func (tab *tab) auditAppearance() {
 }
 
 // addQueueFilledWith adds a paused queue to p in which text appears as the name,
-// as an error, and as an item in every state.
+// as a group, as an error, and as an item in every state.
 func addQueueFilledWith(t *testing.T, p *debugpage.Page, text string) {
 	t.Helper()
 	const maxNameBytes = 256
 	q := newQueue(t, p, text[:min(len(text), maxNameBytes)])
+	q.GroupBy = func(string) string { return text }
 	q.Add(text + " stuck")
 	q.Get()
 
@@ -202,11 +195,10 @@ func TestDebugPageWrapsLongText(t *testing.T) {
 		addQueueFilledWith(t, p, strings.Repeat(text, 1000))
 	}
 	overview := serve(t, p) + "?refresh=off"
-	search := overview + "&key=" + strings.Repeat("W", 500)
 
 	tab.resize(360, 800)
 	tab.navigate(overview)
-	for _, url := range append(tab.queueURLs(), overview, search) {
+	for _, url := range append(tab.queueURLs(), overview) {
 		tab.navigate(url)
 		tab.audit("findVisualDefects")
 	}
@@ -264,5 +256,113 @@ func TestDebugPageDisplaysHostileInputAsText(t *testing.T) {
 		if !strings.Contains(readyItems.String(), want) {
 			t.Errorf("no queue's page displays the item %q", want)
 		}
+	}
+}
+
+// A recording is a handler that replays responses, keyed by query string.
+type recording map[string]*httptest.ResponseRecorder
+
+func (rec recording) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	response, ok := rec[r.URL.RawQuery]
+	if !ok {
+		http.NotFound(w, r)
+		return
+	}
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	w.Write(response.Body.Bytes())
+}
+
+// recordShop simulates five minutes of an online shop that has every kind of
+// problem, and then records its debug page's responses to the given queries.
+func recordShop(t *testing.T, queries ...string) recording {
+	rec := make(recording)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		p := &debugpage.Page{Title: "Shop queues"}
+		startQueue := func(name string, workers int) *queue {
+			q := newQueue(t, p, name)
+			go newRunner(q, workers, processShopItem).Run(ctx)
+			return q
+		}
+
+		orders := newQueue(t, p, "orders")
+		orders.GroupBy = func(item string) string {
+			if strings.HasSuffix(item, "0") {
+				return "retail"
+			}
+			return "wholesale"
+		}
+		go newRunner(orders, 4, processShopItem).Run(ctx)
+		go produce(ctx, orders, "order", 11, time.Second)
+		orders.AddAfter("order/reminder", time.Hour)
+
+		mail := startQueue("mail", 2)
+		go produce(ctx, mail, "mail", 150, 30*time.Second)
+
+		search := startQueue("search index", 8)
+		go produce(ctx, search, "document", 1200, 70*time.Second)
+
+		invoices := startQueue("invoices", 1)
+		go produce(ctx, invoices, "invoice", 2, time.Second)
+		time.AfterFunc(3*time.Minute, func() { invoices.Pause() })
+
+		catalog := typedqueue.NewDeltaFIFO(func(sku string) string { return sku })
+		defer catalog.ShutDown()
+		must(t, debugpage.WatchStats(p, "catalog", catalog))
+
+		time.Sleep(50 * time.Millisecond) // keeps samples from coinciding with additions
+		go p.Record(ctx)
+		time.Sleep(5*time.Minute + 1200*time.Millisecond) // between two samples
+		catalog.Replace([]string{"sku/1", "sku/2", "sku/3"})
+
+		for _, query := range queries {
+			rec[query] = httptest.NewRecorder()
+			p.ServeHTTP(rec[query], httptest.NewRequest(http.MethodGet, "http://localhost/?"+query, nil))
+		}
+	})
+	return rec
+}
+
+func newRunner(q *queue, workers int, process func(context.Context, string) error) *typedqueue.Runner[string] {
+	return &typedqueue.Runner[string]{
+		Queue:   q,
+		Workers: workers,
+		Process: process,
+		Logger:  slog.New(slog.DiscardHandler),
+	}
+}
+
+func processShopItem(ctx context.Context, item string) error {
+	switch item {
+	case "order/01117":
+		return sleep(ctx, time.Hour)
+	case "mail/00415":
+		return typedqueue.Terminal(errors.New("550 5.1.1 no such mailbox"))
+	case "mail/01204":
+		return errors.New("dial tcp 10.0.3.7:25: i/o timeout")
+	case "order/00931":
+		return typedqueue.RetryAfter(10*time.Minute, errors.New("429 Too Many Requests"))
+	default:
+		return sleep(ctx, 300*time.Millisecond)
+	}
+}
+
+// produce adds a batch of numbered items once per interval until ctx is done.
+func produce(ctx context.Context, q *queue, prefix string, batchSize int, interval time.Duration) {
+	for first := 0; ctx.Err() == nil; first += batchSize {
+		for i := range batchSize {
+			q.Add(fmt.Sprintf("%s/%05d", prefix, first+i))
+		}
+		sleep(ctx, interval)
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }

@@ -46,17 +46,12 @@ func (tab *tab) screenshot() []byte {
 
 func TestDebugPageScreenshots(t *testing.T) {
 	tab := newTab(t)
-	url := serve(t, recordShop(t, "", "queue=orders"))
+	url := serve(t, recordShop(t, ""))
 
 	tab.setColorScheme("light")
-	tab.resize(1150, 950)
+	tab.resize(1150, 1010)
 	tab.navigate(url)
-	saveImage(t, "contrib/debugpage/overview-light.png", tab.screenshot)
-
-	tab.setColorScheme("dark")
-	tab.resize(375, 940)
-	tab.navigate(url + "?queue=orders")
-	saveImage(t, "contrib/debugpage/queue-dark-phone.png", tab.screenshot)
+	saveImage(t, "contrib/debugpage/overview.png", tab.screenshot)
 }
 
 func TestPlayScreenshots(t *testing.T) {

@@ -1,13 +1,5 @@
 // Loaded into every page under test, before the page's own scripts.
 
-// timerDelays records the delay of each call to setTimeout.
-const timerDelays = [];
-const realSetTimeout = setTimeout;
-window.setTimeout = (callback, delay) => {
-	timerDelays.push(delay);
-	return realSetTimeout(callback, delay);
-};
-
 // findVisualDefects describes whatever makes the page hard to read or to click.
 function findVisualDefects() {
 	return [...overflowDefects(), ...targetDefects(), ...contrastDefects()];

@@ -61,10 +61,14 @@ async function refresh() {
 }
 
 async function poll() {
+	const began = performance.now();
 	if (!document.hidden) {
 		await refresh();
 	}
-	setTimeout(poll, refreshDelayMs);
+
+	// A huge queue is slow to scan, so leave the server idle most of the time.
+	const elapsedMs = performance.now() - began;
+	setTimeout(poll, Math.max(refreshDelayMs, 5 * elapsedMs));
 }
 
 setTimeout(poll, refreshDelayMs);

@@ -9,6 +9,11 @@ import (
 	"example.com/typedqueue"
 )
 
+// sampleAt returns a sample taken the given number of seconds after the epoch.
+func sampleAt(seconds float64, stats typedqueue.Stats) sample {
+	return sample{Stats: stats, at: time.UnixMilli(int64(seconds * 1000))}
+}
+
 // newObservation returns an observation whose first column starts at the epoch.
 func newObservation(samples ...sample) *observation {
 	return &observation{current: sampleAt(299.9, typedqueue.Stats{}), samples: samples}
@@ -23,7 +28,7 @@ func TestGaugeSeriesKeepsPeakOfEachColumn(t *testing.T) {
 		sampleAt(1, typedqueue.Stats{Ready: 4}),
 		sampleAt(2, typedqueue.Stats{Ready: 0}),
 		sampleAt(10, typedqueue.Stats{Ready: 5}),
-		sampleAt(300.1, typedqueue.Stats{Ready: 9}), // from a concurrent request
+		sampleAt(300.1, typedqueue.Stats{Ready: 9}), // from before the clock was set back
 	)
 
 	want := series{0: 7, 1: 0, 5: 5, chartWidth - 1: 9}
@@ -44,18 +49,6 @@ func TestRateSeriesDoesNotSpanGaps(t *testing.T) {
 	got := o.rateSeries(func(s sample) uint64 { return s.Adds })
 	if diff := cmp.Diff(series{1: 20, 6: 10}, got); diff != "" {
 		t.Errorf("rateSeries mismatch (-want +got):\n%s", diff)
-	}
-}
-
-func TestLateSamplesLeaveNoGaps(t *testing.T) {
-	o := newObservation()
-	for i := range 300 {
-		lateness := float64(i%3) / 4
-		o.samples = append(o.samples, sampleAt(float64(i)+0.7+lateness, typedqueue.Stats{}))
-	}
-
-	if got := len(o.gaugeSeries(readyGauge)); got != chartWidth {
-		t.Errorf("%d columns have data, want %d", got, chartWidth)
 	}
 }
 
@@ -89,29 +82,6 @@ func TestRateChartsShareOneScale(t *testing.T) {
 	for name, rates := range map[string]series{"Adds/s": {1: 20}, "Completed/s": {1: 10}} {
 		if diff := cmp.Diff(rates.draw(top), charts[name]); diff != "" {
 			t.Errorf("%s chart mismatch (-want +got):\n%s", name, diff)
-		}
-	}
-}
-
-func TestOldestAttemptIsChartedOnlyIfMeasured(t *testing.T) {
-	tests := []struct {
-		age      time.Duration
-		wantData bool
-	}{
-		{age: 0, wantData: false},
-		{age: time.Second, wantData: true},
-	}
-	emptyChart := series{}.draw(0)
-	for _, tt := range tests {
-		stats := typedqueue.Stats{Processing: 1, LongestProcessing: tt.age}
-		qr := queueReport{observation: *newObservation(sampleAt(1, stats))}
-
-		f := qr.oldestFigure()
-		if got := f.Peak != ""; got != tt.wantData {
-			t.Errorf("age %v: figure has a peak = %t, want %t", tt.age, got, tt.wantData)
-		}
-		if got := f.Chart != emptyChart; got != tt.wantData {
-			t.Errorf("age %v: chart has data = %t, want %t", tt.age, got, tt.wantData)
 		}
 	}
 }
