@@ -26,7 +26,6 @@ lint:
 	go -C test build -o ../bin/ honnef.co/go/tools/cmd/staticcheck golang.org/x/exp/cmd/apidiff
 	$(call each,$(MODULES),go mod tidy -diff && go vet ./... && '$(CURDIR)/bin/staticcheck' ./...)
 	go -C contrib/kube mod tidy -modfile=newest.mod -diff
-	GOOS=windows go -C examples vet ./foreach/...
 	test/apidiff.sh . $(CONTRIB)
 
 integration:

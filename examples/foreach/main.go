@@ -5,146 +5,156 @@
 //
 //	foreach [flags] DIR COMMAND [ARG...]
 //
-// It is also a tutorial for [typedqueue.Runner], in three steps:
-//
-//  1. main.go uses a Runner for a finite job: process each file once.
-//  2. watch.go adds an Informer, which turns the job into a service.
-//  3. tree.go implements the Source from which the Informer learns of files.
+// Start reading at job.go, which connects an Informer, a queue and a Runner.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
+	"fmt"
 	"log"
-	"log/slog"
+	"net/http"
 	"os"
+	"os/exec"
+	"os/signal"
+	"path"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
 
 	"example.com/typedqueue"
-	"example.com/typedqueue/examples/foreach/internal/command"
-	"example.com/typedqueue/examples/foreach/internal/progress"
+	"example.com/typedqueue/contrib/debugpage"
 )
+
+const usage = `usage: foreach [flags] DIR COMMAND [ARG...]
+
+Foreach runs COMMAND for each file under DIR, and again whenever a file changes.
+The file's path replaces each {} in an ARG, or else becomes the last argument.
+
+Never put {} inside an sh -c script, where a crafted file name would run as
+code. Use "$0" instead:
+
+	foreach . sh -c 'wc -l <"$0"'
+
+`
 
 func main() {
 	log.SetFlags(0)
 	log.SetPrefix("foreach: ")
 	cfg := parseFlags()
 
-	// The queue holds paths, and retries a failed one with exponential backoff.
-	// With RetryOnAdd, a user who corrects the file need not wait for that.
-	queue := &typedqueue.RateLimitingQueue[string]{RetryOnAdd: true}
-	ctx, j := setUp(cfg, queue) // Ctrl-C cancels ctx
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP}
+	signals = slices.DeleteFunc(signals, signal.Ignored) // respect nohup
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
+	defer stop()
 
-	var remaining []string
-	var err error
-	stopProgress := j.progress.Start(queue.Stats)
-	if cfg.once {
-		remaining, err = j.processAll(ctx)
-	} else {
-		remaining, err = j.watch(ctx)
+	j := newJob(cfg, cfg.runCommand)
+	if cfg.httpAddr != "" {
+		startDebugPage(ctx, cfg.httpAddr, &j.queue.Queue)
 	}
-	stopProgress()
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	allDone := j.progress.Finish(remaining)
-	if !allDone || j.tree.hadErrors() {
-		os.Exit(exitFailure)
+	if !j.run(ctx) {
+		os.Exit(1)
 	}
 }
 
-// A job is one invocation of foreach.
-type job struct {
-	cfg   config
-	queue *typedqueue.RateLimitingQueue[string] // paths of the files to process
+// A config is the parsed command line.
+type config struct {
+	dir     string
+	program string
+	args    []string
 
-	tree     *tree              // lists the files
-	command  *command.Command   // runs the user's command on one of them
-	progress *progress.Reporter // counts the results
-	stopping func() bool        // reports whether the job has been interrupted
+	once     bool
+	match    string
+	hidden   bool
+	workers  int
+	attempts int
+	timeout  time.Duration
+	grace    time.Duration
+	debounce time.Duration
+	every    time.Duration
+	httpAddr string
 }
 
-// newRunner returns a Runner that calls process for each path in the queue.
-// Each such call is an attempt.
-func (j *job) newRunner(process func(context.Context, string) error) *typedqueue.Runner[string] {
-	return &typedqueue.Runner[string]{
-		// Only these two fields are required.
-		Queue:   j.queue,
-		Process: process,
-
-		// Workers process different files in parallel. No file is ever
-		// processed by two of them at once.
-		Workers: j.cfg.workers,
-
-		// If Process returns an error, the file is retried, and after
-		// MaxAttempts it is discarded. It occupies no worker between attempts.
-		MaxAttempts: j.cfg.attempts,
-		OnFailure:   j.onFailure,
-
-		// The context passed to Process is canceled once the attempt has run
-		// for Timeout, or once GracePeriod has passed since Ctrl-C.
-		Timeout:     j.cfg.timeout,
-		GracePeriod: j.cfg.grace,
-
-		// A server would leave Logger unset and have its failures logged. A
-		// command-line tool prints its own messages.
-		Logger: slog.New(slog.DiscardHandler),
+// parseFlags parses the command line, and exits if it is invalid.
+func parseFlags() config {
+	var c config
+	flag.BoolVar(&c.once, "once", false,
+		"process each file once and exit, instead of watching for changes")
+	flag.StringVar(&c.match, "match", "*",
+		"process only files whose names match `pattern`, such as '*.go'")
+	flag.BoolVar(&c.hidden, "hidden", false,
+		"include files and directories whose names begin with a dot")
+	flag.IntVar(&c.workers, "workers", runtime.GOMAXPROCS(0),
+		"run up to `n` commands at once")
+	flag.IntVar(&c.attempts, "attempts", 0,
+		"give up on a file after `n` consecutive failures (default 1 with -once, else no limit)")
+	flag.DurationVar(&c.timeout, "timeout", 0,
+		"terminate a command that runs this long, and count it as failed (default no limit)")
+	flag.DurationVar(&c.grace, "grace", 5*time.Second,
+		"how long a command has to exit after SIGTERM, before it is killed")
+	flag.DurationVar(&c.debounce, "debounce", time.Second,
+		"when watching, how long a file must be unchanged before it is processed")
+	flag.DurationVar(&c.every, "every", 0,
+		"when watching, process a changing file this often instead of waiting for -debounce")
+	flag.StringVar(&c.httpAddr, "http", "",
+		"show the queue on a web page at a loopback `address`, such as localhost:8080")
+	flag.Usage = func() {
+		fmt.Fprint(flag.CommandLine.Output(), usage)
+		flag.PrintDefaults()
 	}
+
+	flag.Parse()
+	if flag.NArg() < 2 {
+		flag.Usage()
+		os.Exit(2)
+	}
+	c.dir = flag.Arg(0)
+	c.program = flag.Arg(1)
+	c.args = flag.Args()[2:]
+	if c.once && c.attempts == 0 {
+		c.attempts = 1
+	}
+
+	if err := c.validate(); err != nil {
+		log.Print(err)
+		os.Exit(2)
+	}
+	return c
 }
 
-// processAll processes every file, or as many as it can before ctx is done. It
-// returns the files that have neither succeeded nor been discarded.
-func (j *job) processAll(ctx context.Context) (remaining []string, err error) {
-	files, err := j.tree.list(ctx)
-	if err != nil {
-		return nil, errListInterrupted // list fails only if ctx is done
-	}
-	for _, f := range files {
-		j.queue.Add(f.path)
-	}
-
-	// RunUntilIdle waits for retries too, and returns nil only if everything
-	// succeeded. An attempt that is cut short by ctx does not count as a
-	// failure: its file is among the remaining ones.
-	err = j.newRunner(j.runCommand).RunUntilIdle(ctx)
-	incomplete, ok := errors.AsType[*typedqueue.IncompleteError[string]](err)
-	if !ok {
-		return nil, err
+func (c *config) validate() error {
+	switch {
+	case strings.Contains(c.match, "/"):
+		return errors.New("-match applies to file names and must not contain a slash")
+	case c.workers < 1:
+		return errors.New("-workers must be at least 1")
+	case c.attempts < 0:
+		return errors.New("-attempts must not be negative")
+	case min(c.timeout, c.grace, c.debounce, c.every) < 0:
+		return errors.New("durations must not be negative")
 	}
 
-	// Ctrl-C is a normal reason to end early, but any other is an error. There
-	// is no need to look at incomplete.Failed, which onFailure has reported.
-	if errors.Is(incomplete.Cause, context.Canceled) {
-		return incomplete.Remaining, nil
+	// Unlike filepath.Match, path.Match always checks the whole pattern.
+	if _, err := path.Match(c.match, ""); err != nil {
+		return fmt.Errorf("-match: %w", err)
 	}
-	return incomplete.Remaining, incomplete.Cause
-}
-
-// runCommand runs the user's command on a file.
-func (j *job) runCommand(ctx context.Context, path string) error {
-	// An item only names the work, and the world may have changed while it was
-	// queued. A file that has been deleted needs no retry, so return nil.
-	if isDeleted(path) {
-		return nil
-	}
-
-	if err := j.command.Run(ctx, path); err != nil {
-		j.logIfInterrupted(path, err)
+	if _, err := os.ReadDir(c.dir); err != nil {
 		return err
 	}
-	j.progress.MarkDone(path)
-	return nil
+	_, err := exec.LookPath(c.program)
+	return err
 }
 
-// onFailure reports a failed attempt and what the Runner is doing about it.
-func (j *job) onFailure(f typedqueue.Failure[string]) {
-	if f.Discarded {
-		j.progress.MarkFailed(f.Item)
+// startDebugPage serves a web page that shows queue. The job continues even if
+// addr is unavailable.
+func startDebugPage(ctx context.Context, addr string, queue *typedqueue.Queue[string]) {
+	page := &debugpage.Page{Title: "foreach"}
+	if err := debugpage.Watch(page, "files", queue); err != nil {
+		log.Fatal(err)
 	}
-
-	if f.Discarded || j.stopping() {
-		log.Printf("%q: %v", f.Item, f.Err)
-	} else {
-		log.Printf("%q: %v; will retry", f.Item, f.Err)
-	}
+	go page.Record(ctx)
+	go func() { log.Print(http.ListenAndServe(addr, page)) }()
 }

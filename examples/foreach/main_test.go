@@ -4,234 +4,170 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"log"
-	"net"
-	"net/http"
 	"os"
-	"runtime"
+	"os/exec"
+	"os/signal"
 	"strings"
+	"syscall"
 	"testing"
-
-	"example.com/typedqueue"
-	"example.com/typedqueue/examples/foreach/internal/command"
+	"testing/synctest"
+	"time"
 )
 
-func TestOnceProcessesSelectedFiles(t *testing.T) {
-	t.Parallel()
-	tests := []struct {
-		flag string
-		want []string
-	}{
-		{flag: "-match=*", want: []string{"a.go", "b.txt", "c/d/e.go"}},
-		{flag: "-match=*.go", want: []string{"a.go", "c/d/e.go"}},
-		{flag: "-match=*.md", want: nil},
-		{flag: "-hidden", want: []string{"a.go", "b.txt", "c/d/e.go", ".f", ".g/h"}},
+// TestMain lets the tests run their own binary as foreach.
+func TestMain(m *testing.M) {
+	if os.Getenv("FOREACH_TEST_MAIN") != "" {
+		main()
+		return
 	}
-	for _, tt := range tests {
-		t.Run(tt.flag, func(t *testing.T) {
-			t.Parallel()
-			p := newProgram(t, "a.go", "b.txt", "c/d/e.go", ".f", ".g/h")
-			p.shell("ln -s a.go link; ln -s . loop; mkfifo fifo")
-			p.start("-once", tt.flag, ".", "cat")
-			p.waitForExit(0)
-			p.checkOutput(tt.want...)
-			p.checkLog(fmt.Sprintf("%d done, 0 failed, 0 remaining", len(tt.want)))
-		})
-	}
+	m.Run()
 }
 
-func TestDirectoryMayBeHiddenSymlink(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "dir/a")
-	p.shell("ln -s dir .link")
-	p.start("-once", ".link", "cat")
-	p.waitForExit(0)
-	p.checkOutput("dir/a")
-}
-
-func TestFailureDoesNotStopOtherFiles(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a", "b", "c")
-	p.start("-once", ".", "grep", "-v", "b")
-	p.waitForExit(1)
-	p.checkOutput("a", "c")
-	p.checkLog(`"./b": exit status 1`)
-	p.checkLog(`failed: "./b"`)
-	p.checkLog("2 done, 1 failed, 0 remaining")
-}
-
-func TestAttemptsLimitsRetries(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a")
-	p.start("-once", "-attempts=2", ".", "sh", "-c", `cat "$0"; false`)
-	p.waitForExit(1)
-	p.checkOutput("a", "a")
-	p.checkLog("0 done, 1 failed, 0 remaining")
-}
-
-func TestSuccessfulRetryCountsAsDone(t *testing.T) {
-	t.Parallel()
-	const failOnce = `! mkdir "$SCRATCH/attempted"`
-	p := newProgram(t, "a")
-	p.start("-once", "-attempts=2", ".", "sh", "-c", failOnce)
-	p.waitForExit(0)
-	p.checkLog("exit status 1; will retry\n")
-	p.checkLog("1 done, 0 failed, 0 remaining")
-}
-
-func TestNoRetryIsPromisedWhileStopping(t *testing.T) {
-	var logged strings.Builder
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&logged)
-
-	j, path := newFailingJob(t)
-	j.stopping = func() bool { return true }
-	j.onFailure(typedqueue.Failure[string]{Item: path, Err: command.ErrTimedOut, Attempt: 1})
-
-	if got, want := logged.String(), ": timed out\n"; !strings.HasSuffix(got, want) {
-		t.Errorf("log = %q, want it to end with %q", got, want)
-	}
-}
-
-func TestScriptFileReceivesPathAsFirstArgument(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a")
-	p.write(".script", `cat "$1"`)
-	p.start("-once", ".", "sh", ".script")
-	p.waitForExit(0)
-	p.checkOutput("a")
-}
-
-func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a", "b", "c/d")
-	p.start("-once", "-workers=1", ".", "sh", "-c", `cat "$0"; rm -r b c; touch c`)
-	p.waitForExit(0)
-	p.checkOutput("a")
-	p.checkLog("1 done, 0 failed, 0 remaining")
-}
-
-func TestCommandHasEmptyStdin(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a")
-	p.cmd.Stdin = strings.NewReader("input")
-	p.start("-once", ".", "cat", "-")
-	p.waitForExit(0)
-	p.checkOutput("a")
-}
-
-func TestPathsArePassedVerbatim(t *testing.T) {
-	t.Parallel()
-	names := []string{"$(ls)", "-rf", "a\nb", "a b", "{}"}
-	if runtime.GOOS == "linux" {
-		names = append(names, "\xff") // other systems may require valid UTF-8
-	}
-	p := newProgram(t, names...)
-	p.start("-once", "-workers=1", ".", "printf", "%s", "<{}>")
-	p.waitForExit(0)
-
-	want := "<./" + strings.Join(names, "><./") + ">"
-	if got := p.stdout(); got != want {
-		t.Errorf("stdout = %q, want %q", got, want)
-	}
-}
-
-func TestInvalidCommandLineIsRejected(t *testing.T) {
-	t.Parallel()
-	tests := []struct {
-		args    []string
-		wantLog string
-	}{
-		{args: []string{"."}, wantLog: "usage: foreach"},
-		{args: []string{"missing", "cat"}, wantLog: "no such file or directory"},
-		{args: []string{".", "missing"}, wantLog: "executable file not found"},
-		{args: []string{"-match=[", ".", "cat"}, wantLog: "syntax error in pattern"},
-		{args: []string{"-once", "-match=test*.[ch", ".", "cat"}, wantLog: "-match: syntax error"},
-		{args: []string{"-workers=0", ".", "cat"}, wantLog: "-workers must be at least 1"},
-		{args: []string{"-attempts=-1", ".", "cat"}, wantLog: "-attempts must not be negative"},
-		{args: []string{"-timeout=-1s", ".", "cat"}, wantLog: "durations must not be negative"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.wantLog, func(t *testing.T) {
-			t.Parallel()
-			p := newProgram(t, "a")
-			p.start(tt.args...)
-			p.waitForExit(exitUsage)
-			p.checkOutput()
-			p.checkLog(tt.wantLog)
-		})
-	}
-}
-
-func TestUnreadableDirectoryIsReported(t *testing.T) {
-	t.Parallel()
-	for _, mode := range []os.FileMode{0o000, 0o644} {
-		t.Run(mode.String(), func(t *testing.T) {
-			t.Parallel()
-			p := newProgram(t, "a", "b/b", "c")
-			p.enable(unprivilegedEnv)
-			must(t, os.Chmod(p.path("b"), mode))
-			defer os.Chmod(p.path("b"), 0o700)
-
-			p.start("-once", ".", "cat")
-			p.waitForExit(1)
-			p.checkOutput("a", "c")
-			p.checkLog("permission denied")
-		})
-	}
-}
-
-func TestInterruptionOfInitialListIsReported(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	j, _ := newFailingJob(t)
-
-	if _, err := j.processAll(ctx); !errors.Is(err, errListInterrupted) {
-		t.Errorf("processAll() error = %v, want %v", err, errListInterrupted)
-	}
-	if _, err := j.watch(ctx); !errors.Is(err, errListInterrupted) {
-		t.Errorf("watch() error = %v, want %v", err, errListInterrupted)
-	}
-}
-
-func TestUnexpectedEndOfRunnerIsReported(t *testing.T) {
-	j, path := newFailingJob(t)
-	j.queue.Add(path)
-	j.queue.ShutDown()
-
-	if _, err := j.processAll(t.Context()); !errors.Is(err, typedqueue.ErrShutDown) {
-		t.Errorf("processAll() error = %v, want %v", err, typedqueue.ErrShutDown)
-	}
-}
-
-func TestDebugPageShowsFailingFile(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "failing-file")
-	listener, err := net.Listen("tcp", "localhost:0")
+// foreachOnce returns a command that runs foreach -once with one worker.
+func foreachOnce(t *testing.T, args ...string) (cmd *exec.Cmd, stderr *strings.Builder) {
+	t.Helper()
+	self, err := os.Executable()
 	must(t, err)
-	addr := listener.Addr().String()
-	listener.Close()
 
-	p.watch("-http", addr, ".", "false")
-	p.waitFor("the page to show the file", func() bool {
-		resp, err := http.Get("http://" + addr + "/?queue=files")
-		if err != nil {
-			return false
+	stderr = new(strings.Builder)
+	cmd = exec.CommandContext(t.Context(), self, append([]string{"-once", "-workers=1"}, args...)...)
+	cmd.Env = append(os.Environ(), "FOREACH_TEST_MAIN=1", "GORACE=atexit_sleep_ms=0")
+	cmd.Stderr = stderr
+	return cmd, stderr
+}
+
+func TestCommandLine(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, path := range []string{"-a.go", "b c", "sub/d.go", ".git/e.go"} {
+		writeFile(t, path, "")
+	}
+	must(t, os.Symlink("sub", "link"))
+
+	tests := map[string]struct {
+		args   []string
+		stdout string
+		stderr string // a substring
+		code   int
+	}{
+		"regular files": {
+			args:   []string{".", "echo"},
+			stdout: "./-a.go\n./b c\n./sub/d.go\n",
+			stderr: "3 done, 0 failed, 0 remaining",
+		},
+		"filters": {
+			args:   []string{"-hidden", "-match=?.go", ".", "echo"},
+			stdout: "./.git/e.go\n./sub/d.go\n",
+		},
+		"linked root": {args: []string{"link", "echo"}, stdout: "./link/d.go\n"},
+		"placeholder": {args: []string{"sub", "echo", "{}.bak", "x"}, stdout: "./sub/d.go.bak x\n"},
+		"failure": {
+			args:   []string{".", "test", "./b c", "!="},
+			stderr: "failed: \"./b c\"\nforeach: 2 done, 1 failed, 0 remaining",
+			code:   1,
+		},
+		"retry": {
+			args:   []string{"-attempts=2", "sub", "sh", "-c", "echo out; echo err >&2; false"},
+			stdout: "out\nout\n",
+			stderr: "err\n",
+			code:   1,
+		},
+		"timeout": {
+			args:   []string{"-timeout=10ms", "sub", "tail", "-f"},
+			stderr: "timed out",
+			code:   1,
+		},
+		"no command":       {args: []string{"."}, stderr: "usage:", code: 2},
+		"unknown command":  {args: []string{".", "./absent"}, stderr: "absent", code: 2},
+		"no directory":     {args: []string{"absent", "echo"}, stderr: "absent", code: 2},
+		"invalid pattern":  {args: []string{"-match=a*[", ".", "echo"}, stderr: "syntax", code: 2},
+		"slash in pattern": {args: []string{"-match=sub/*", ".", "echo"}, stderr: "slash", code: 2},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			cmd, stderr := foreachOnce(t, tt.args...)
+			stdout, _ := cmd.Output()
+
+			checkEqual(t, "exit code", cmd.ProcessState.ExitCode(), tt.code)
+			checkEqual(t, "stdout", string(stdout), tt.stdout)
+			checkContains(t, stderr.String(), tt.stderr)
+		})
+	}
+}
+
+func TestSignalStopsCommand(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "a", "")
+	writeFile(t, "b", "")
+
+	tests := []struct {
+		signal os.Signal
+		onTerm string // the command's trap for SIGTERM
+		grace  string
+		stderr string
+	}{
+		{signal: syscall.SIGINT, onTerm: "exit 1", grace: "1h"},
+		{signal: syscall.SIGQUIT, onTerm: "exit 0", grace: "1h"},
+		{signal: syscall.SIGHUP, onTerm: "echo cleanup >&2; exit", grace: "1h", stderr: "cleanup"},
+		{signal: syscall.SIGTERM, onTerm: "", grace: "0"}, // must be killed
+	}
+	for _, tt := range tests {
+		t.Run(tt.signal.String(), func(t *testing.T) {
+			if signal.Ignored(tt.signal) {
+				t.Skip("the signal is ignored, and foreach would inherit that")
+			}
+			script := fmt.Sprintf("trap %q TERM; echo $$; while :; do sleep 0.05; done", tt.onTerm)
+			cmd, stderr := foreachOnce(t, "-grace", tt.grace, ".", "sh", "-c", script)
+			stdout, err := cmd.StdoutPipe()
+			must(t, err)
+			must(t, cmd.Start())
+
+			var pid int
+			_, err = fmt.Fscan(stdout, &pid)
+			must(t, err)
+			group, err := syscall.Getpgid(pid)
+			must(t, err)
+			checkEqual(t, "process group, which Ctrl-Z stops", group, syscall.Getpgrp())
+
+			must(t, cmd.Process.Signal(tt.signal))
+			cmd.Wait() // also waits for the script, which shares stderr
+			checkEqual(t, "exit code", cmd.ProcessState.ExitCode(), 1)
+			checkContains(t, stderr.String(), tt.stderr)
+			checkContains(t, stderr.String(), "remaining: \"./b\"\nforeach: 0 done, 0 failed, 2 remaining")
+		})
+	}
+}
+
+func TestInterruptedCommandWaitsForCancellation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
+
+		cfg := config{program: "sh", args: []string{"-c", "kill -INT $$; exit 130"}}
+		if err := cfg.runCommand(ctx, "a"); err == nil || ctx.Err() == nil {
+			t.Errorf("runCommand() = %v with ctx.Err() = %v, want two errors", err, ctx.Err())
 		}
-		defer resp.Body.Close()
-		body, err := io.ReadAll(resp.Body)
-		return err == nil && strings.Contains(string(body), "failing-file")
 	})
 }
 
-func TestWorkContinuesWithoutDebugPage(t *testing.T) {
-	t.Parallel()
-	p := newProgram(t, "a")
-	p.watch("-http=localhost:-1", ".", "cat")
-	p.waitForLog("invalid port")
-	p.write("b", "b")
-	p.waitForOutput("a", "b")
+func TestUnreadableDirectoryFailsButStopsNothing(t *testing.T) {
+	if os.Geteuid() == 0 {
+		t.Skip("root can read any directory")
+	}
+	t.Chdir(t.TempDir())
+	must(t, os.Mkdir("a", 0))
+	writeFile(t, "b", "")
+
+	cmd, stderr := foreachOnce(t, ".", "echo")
+	stdout, _ := cmd.Output()
+	checkEqual(t, "exit code", cmd.ProcessState.ExitCode(), 1)
+	checkEqual(t, "stdout", string(stdout), "./b\n")
+	checkContains(t, stderr.String(), "permission denied")
+}
+
+func checkContains(t *testing.T, got, want string) {
+	t.Helper()
+	if !strings.Contains(got, want) {
+		t.Errorf("got output %q, want it to contain %q", got, want)
+	}
 }

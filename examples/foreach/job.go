@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log"
+	"log/slog"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+const pollInterval = 500 * time.Millisecond
+
+var (
+	errListInterrupted = errors.New("interrupted while listing")
+	errStillChanging   = errors.New("waiting for the file to stop changing")
+)
+
+// A processFunc makes one attempt on a file.
+type processFunc func(ctx context.Context, path string) error
+
+// A job is one invocation of foreach.
+type job struct {
+	cfg      config
+	command  processFunc
+	tree     *tree
+	queue    typedqueue.RateLimitingQueue[string] // paths of the files to process
+	progress *progress
+}
+
+func newJob(cfg config, command processFunc) *job {
+	j := &job{cfg: cfg, command: command, tree: newTree(cfg), progress: newProgress()}
+	j.queue.RetryOnAdd = true // correcting a file ends its backoff
+	if !cfg.once {
+		j.queue.MinInterval = cfg.every
+	}
+	return j
+}
+
+// run runs the job, logs its results and reports whether all files succeeded.
+func (j *job) run(ctx context.Context) (ok bool) {
+	stopProgress := j.progress.start(j.queue.Stats)
+	var err error
+	if j.cfg.once {
+		err = j.processAll(ctx)
+	} else {
+		err = j.watch(ctx)
+	}
+	stopProgress()
+
+	// The summary below says all that an IncompleteError would.
+	_, incomplete := errors.AsType[*typedqueue.IncompleteError[string]](err)
+	if err != nil && !incomplete {
+		log.Print(err)
+		return false
+	}
+
+	// A Runner that is interrupted leaves unfinished items in the queue.
+	allDone := j.progress.finish(j.queue.Drain(ctx))
+	return allDone && j.tree.unreadable.Len() == 0
+}
+
+// processAll processes every file, or as many as it can before ctx is done.
+func (j *job) processAll(ctx context.Context) error {
+	files, err := j.tree.list(ctx)
+	if err != nil {
+		return errListInterrupted
+	}
+	for _, f := range files {
+		j.queue.Add(f.path)
+	}
+
+	// RunUntilIdle waits for retries too. Unless every file succeeds, it
+	// returns an IncompleteError.
+	return j.newRunner(j.process).RunUntilIdle(ctx)
+}
+
+// watch processes every file, and then each one that changes, until ctx is done.
+func (j *job) watch(ctx context.Context) error {
+	// The Informer compares each list with the previous one, and Feed adds the
+	// paths that differ to the queue. However often a file changes, it is
+	// queued once. If it changes during an attempt, another attempt follows.
+	informer := typedqueue.NewInformer(filePath, typedqueue.ListSource(j.tree.list))
+	informer.Interval = pollInterval
+	informer.Equal = sameVersion
+	informer.Feed(&j.queue)
+
+	runner := j.newRunner(func(ctx context.Context, path string) error {
+		f, exists := informer.Store().Get(path)
+		if !exists {
+			j.progress.forget(path)
+			return nil
+		}
+
+		// RetryAfter means "not yet": it frees the worker and counts no failure.
+		if wait := f.timeUntilQuiet(j.cfg.debounce); wait > 0 && j.cfg.every == 0 {
+			return typedqueue.RetryAfter(wait, errStillChanging)
+		}
+		return j.process(ctx, path)
+	})
+	runner.Informers = []typedqueue.Runnable{informer}
+
+	if err := runner.Run(ctx); ctx.Err() == nil {
+		return err
+	}
+	if j.queue.Stats().Paused { // by Feed, until the initial list is queued
+		return errListInterrupted
+	}
+	return nil
+}
+
+// newRunner returns a Runner that calls process for each path in the queue.
+func (j *job) newRunner(process processFunc) *typedqueue.Runner[string] {
+	return &typedqueue.Runner[string]{
+		// Only these two fields are required.
+		Queue:   &j.queue,
+		Process: process,
+
+		// No file is ever processed by two workers at once.
+		Workers: j.cfg.workers,
+		Timeout: j.cfg.timeout,
+
+		// A file that fails is retried with backoff, and discarded after
+		// MaxAttempts. It occupies no worker between attempts.
+		MaxAttempts: j.cfg.attempts,
+		OnFailure:   j.progress.recordFailure,
+
+		// A server would keep the default logger. We print our own messages.
+		Logger: slog.New(slog.DiscardHandler),
+	}
+}
+
+// process runs the command on a file.
+func (j *job) process(ctx context.Context, path string) error {
+	// An item only names the work, and the world may have changed while it was
+	// queued. A file that has been deleted needs no retry, so return nil.
+	if _, err := statFile(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err := j.command(ctx, path); err != nil {
+		return err
+	}
+	j.progress.recordSuccess(path)
+	return nil
+}
