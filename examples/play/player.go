@@ -11,14 +11,40 @@ import (
 const (
 	pollInterval = 50 * time.Millisecond
 
-	// Durations at normal speed.
 	workerStepDelay   = 1500 * time.Millisecond
 	scenarioStepDelay = 2 * workerStepDelay // there is more to read
 	attemptDuration   = 3 * workerStepDelay
-
-	minSpeed = 0.25
-	maxSpeed = 4
 )
+
+// A scenario is a script that demonstrates one guarantee of the queue.
+type scenario struct {
+	Name  string
+	intro string
+	steps []operation
+}
+
+var scenarios = []scenario{
+	{
+		Name:  "Deduplication",
+		intro: "A file that changes three times needs to be copied only once.",
+		steps: []operation{add("a"), add("b"), add("a"), add("a"), get(1), get(2), done(1), done(2)},
+	},
+	{
+		Name:  "Late change",
+		intro: "A file that changes during a copy must be copied again, but never by two workers at once.",
+		steps: []operation{add("a"), get(1), add("a"), add("a"), done(1), get(2), done(2)},
+	},
+	{
+		Name:  "Backoff",
+		intro: "If the disk is full, retrying immediately will not help.",
+		steps: []operation{add("a"), get(1), fail(1), add("a"), get(1), fail(1), get(1), done(1)},
+	},
+	{
+		Name:  "Shutdown",
+		intro: "A program that is stopping should finish the work in flight and report what remains.",
+		steps: []operation{add("a"), add("b"), get(1), stop, done(1), drain, add("c")},
+	},
+}
 
 // A player plays a simulation at a pace that a person can follow. It is safe for
 // concurrent use.
@@ -27,12 +53,11 @@ type player struct {
 	sim      *simulation
 	script   []operation // the remaining steps of the current scenario
 	paused   bool        // stops the workers and the script, but not the queue's timers
-	speed    float64
 	lastStep time.Time
 }
 
 func newPlayer() *player {
-	return &player{sim: newSimulation(), speed: 1}
+	return &player{sim: newSimulation()}
 }
 
 // run plays the simulation until ctx is done.
@@ -57,7 +82,7 @@ func (p *player) stepIfDue() {
 		p.lastStep = time.Now()
 	}
 	if !p.paused && p.stepDueLocked() {
-		p.stepLocked(p.scaleLocked(attemptDuration))
+		p.stepLocked(attemptDuration)
 	}
 }
 
@@ -66,12 +91,7 @@ func (p *player) stepDueLocked() bool {
 	if len(p.script) > 0 {
 		delay = scenarioStepDelay
 	}
-	return time.Since(p.lastStep) >= p.scaleLocked(delay)
-}
-
-// scaleLocked adjusts a duration to the current speed.
-func (p *player) scaleLocked(normal time.Duration) time.Duration {
-	return time.Duration(float64(normal) / p.speed)
+	return time.Since(p.lastStep) >= delay
 }
 
 // stepLocked performs the next operation of the script or, if there is none,
@@ -100,8 +120,8 @@ func (p *player) pauseAndStep() {
 	}
 }
 
-// intervene abandons the current scenario and applies the user's operations.
-func (p *player) intervene(ops ...operation) {
+// intervene abandons the current scenario and applies the user's operation.
+func (p *player) intervene(op operation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -109,9 +129,7 @@ func (p *player) intervene(ops ...operation) {
 	if p.stepDueLocked() {
 		p.lastStep = time.Now() // show the result before an idle worker reacts
 	}
-	for _, op := range ops {
-		p.sim.apply(op)
-	}
+	p.sim.apply(op)
 }
 
 // load starts a scenario on an empty queue. A paused player stays paused, so that
@@ -136,12 +154,6 @@ func (p *player) togglePause() {
 	p.paused = !p.paused
 }
 
-func (p *player) multiplySpeed(factor float64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.speed = min(max(p.speed*factor, minSpeed), maxSpeed)
-}
-
 // A view is a copy of the player's state, for display.
 type view struct {
 	Waiting []countdown
@@ -150,7 +162,6 @@ type view struct {
 	Workers []workerView
 	Events  []event // newest first
 	Paused  bool
-	Speed   float64
 }
 
 type countdown struct {
@@ -173,7 +184,6 @@ func (p *player) view() view {
 		Ready:  snapshot.Ready,
 		Events: slices.Clone(p.sim.events),
 		Paused: p.paused,
-		Speed:  p.speed,
 	}
 	for _, w := range snapshot.Waiting {
 		v.Waiting = append(v.Waiting, countdown{Item: w.Item, Seconds: math.Ceil(w.DueIn.Seconds())})

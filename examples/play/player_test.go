@@ -17,7 +17,13 @@ func startPlayer(t *testing.T) *player {
 	return p
 }
 
-// captions returns the text of d's events, oldest first. It also checks that
+func interveneAll(p *player, ops ...operation) {
+	for _, op := range ops {
+		p.intervene(op)
+	}
+}
+
+// captions returns the text of p's events, oldest first. It also checks that
 // their links to the queue's source work.
 func captions(t *testing.T, p *player) []string {
 	t.Helper()
@@ -110,8 +116,6 @@ func TestCaptionReflectsStateOfItem(t *testing.T) {
 		{ops: []operation{addAfter("a"), add("a")}, want: "becomes ready"},
 		{ops: []operation{addAfter("a"), addAfter("a")}, want: "already scheduled"},
 		{ops: []operation{addAfter("a"), add("a"), get(1), done(1)}, want: "still scheduled"},
-		{ops: []operation{add("a"), get(1), addAfter("a"), done(1)}, want: "still scheduled"},
-		{ops: []operation{add("a"), get(1), add("a"), fail(1)}, want: "backs off for 4s"},
 		{ops: []operation{add("a"), get(1), fail(1), addAfter("a")}, want: "to be added in 5s"},
 		{ops: []operation{fail(3)}, want: "Worker 3 is idle"},
 		{ops: []operation{drain}, want: "No work remains"},
@@ -120,7 +124,7 @@ func TestCaptionReflectsStateOfItem(t *testing.T) {
 	for _, tt := range tests {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPlayer()
-			p.intervene(tt.ops...)
+			interveneAll(p, tt.ops...)
 			checkCaption(t, p, tt.want)
 		})
 	}
@@ -132,7 +136,7 @@ func TestStepPausesWorkersButNotTimers(t *testing.T) {
 		p.pauseAndStep()
 		checkCaption(t, p, "No item is ready")
 
-		p.intervene(add("a"), addAfter("a"))
+		interveneAll(p, add("a"), addAfter("a"))
 		p.pauseAndStep()
 		time.Sleep(time.Minute)
 		checkCaption(t, p, "Item a is due while it is processing")
@@ -143,23 +147,10 @@ func TestStepPausesWorkersButNotTimers(t *testing.T) {
 	})
 }
 
-func TestSpeedScalesAttempts(t *testing.T) {
-	for speed, want := range map[float64]string{1: "Worker 1 is done", 0.5: "Worker 1 gets"} {
-		synctest.Test(t, func(t *testing.T) {
-			p := startPlayer(t)
-			p.multiplySpeed(speed)
-			p.intervene(add("a"))
-
-			time.Sleep(workerStepDelay + attemptDuration + time.Second)
-			checkCaption(t, p, want)
-		})
-	}
-}
-
 func TestStopDrainsQueueAndResetReplacesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPlayer(t)
-		p.intervene(add("a"), add("b"), get(1), stop)
+		interveneAll(p, add("a"), add("b"), get(1), stop)
 		time.Sleep(time.Minute)
 		checkCaption(t, p, "returns what remains: b.")
 

@@ -30,15 +30,10 @@ func newHandler(p *player) http.Handler {
 
 	mux.Handle("POST /pause", button(p.togglePause))
 	mux.Handle("POST /step", button(p.pauseAndStep))
-	mux.Handle("POST /slower", button(func() { p.multiplySpeed(0.5) }))
-	mux.Handle("POST /faster", button(func() { p.multiplySpeed(2) }))
 	mux.Handle("POST /reset", button(p.reset))
 	mux.Handle("POST /stop", button(func() { p.intervene(stop) }))
 	mux.Handle("POST /add", itemButton(func(item string) { p.intervene(add(item)) }))
 	mux.Handle("POST /add-after", itemButton(func(item string) { p.intervene(addAfter(item)) }))
-	mux.Handle("POST /add-thrice", itemButton(func(item string) {
-		p.intervene(add(item), add(item), add(item))
-	}))
 	for _, id := range workerIDs {
 		mux.Handle(fmt.Sprintf("POST /done/%d", id), button(func() { p.intervene(done(id)) }))
 		mux.Handle(fmt.Sprintf("POST /fail/%d", id), button(func() { p.intervene(fail(id)) }))

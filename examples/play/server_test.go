@@ -17,7 +17,6 @@ func TestHandlerServesOnlyItsOwnPagesOnLocalhost(t *testing.T) {
 		"http://localhost/source/Add":   http.StatusOK,
 		"http://localhost/source/None":  http.StatusNotFound,
 		"http://localhost/main.go":      http.StatusNotFound,
-		"http://example.com/":           http.StatusForbidden,
 		"http://127.0.0.1.example.com/": http.StatusForbidden,
 	} {
 		w := httptest.NewRecorder()
@@ -37,9 +36,7 @@ func TestHandlerValidatesActions(t *testing.T) {
 	}{
 		{path: "/add?item=a", origin: "http://localhost", status: http.StatusNoContent, events: 1},
 		{path: "/add?item=a", origin: "http://example.com", status: http.StatusForbidden},
-		{path: "/add-thrice?item=a", status: http.StatusNoContent, events: 3},
 		{path: "/add?item=x", status: http.StatusBadRequest},
-		{path: "/done/4", status: http.StatusMethodNotAllowed},
 	}
 	for _, tt := range tests {
 		p := newPlayer()

@@ -61,6 +61,11 @@ func TestPlayWorksWithKeyboard(t *testing.T) {
 	tab.waitForText("#dirty", "a")
 	tab.waitForText("#worker1", "dirty")
 	tab.waitForText("#history", "Worker 1 gets")
+
+	// The caption links to the method responsible, scrolled into view.
+	tab.navigate(eval[string](tab, `document.querySelector("#caption a").href`))
+	tab.waitForText("#method", "func (q *Queue[T])")
+	tab.waitFor(`document.getElementById("method").getBoundingClientRect().top < innerHeight / 2`)
 }
 
 func TestPlayIsLegibleAtEveryWidth(t *testing.T) {
@@ -70,20 +75,11 @@ func TestPlayIsLegibleAtEveryWidth(t *testing.T) {
 	// Put an item in every row.
 	tab.press("/add", "Item a is added")
 	tab.press("/step", "Worker 1 gets")
-	tab.press("/add-thrice", "already dirty")
+	tab.press("/add", "marked dirty")
 	tab.click("[value=b]")
 	tab.press("/add", "Item b is added")
 	tab.click("[value=c]")
 	tab.press("/add-after", "Item c")
 
 	tab.auditAppearance()
-}
-
-func TestPlayLinksToQueueSource(t *testing.T) {
-	tab := openPlay(t)
-	tab.press("/add", "Item a is added")
-
-	tab.navigate(eval[string](tab, `document.querySelector("#caption a").href`))
-	tab.waitForText("#method", "func (q *Queue[T])")
-	tab.waitFor(`document.getElementById("method").getBoundingClientRect().top < innerHeight / 2`)
 }
