@@ -1,3 +1,5 @@
+//go:build unix
+
 package bench
 
 import (
@@ -14,8 +16,9 @@ import (
 
 // A fifo is a queue of changes to pods.
 type fifo struct {
-	add func(*pod)
-	pop func() // processes at least one change
+	add     func(*pod)
+	replace func([]*pod)
+	pop     func() // processes at least one change
 }
 
 // A newFIFOFunc returns a fifo that calls process for each change it pops.
@@ -41,6 +44,12 @@ func BenchmarkDeltaFIFO(b *testing.B) {
 			})
 		})
 	}
+
+	b.Run("ReplacePop", func(b *testing.B) {
+		compare(b, fifos, func(b *testing.B, newFIFO newFIFOFunc) {
+			measure(b, func() { replaceAndPop(newFIFO, pods) })
+		})
+	})
 }
 
 // addAndPop passes pods through a new fifo to process. It alternates between
@@ -63,6 +72,17 @@ func addAndPop(newFIFO newFIFOFunc, pods []*pod, depth int, process func(*pod)) 
 	}
 }
 
+// replaceAndPop gives a new fifo its initial list and pops all of it.
+func replaceAndPop(newFIFO newFIFOFunc, pods []*pod) {
+	pending := len(pods)
+	q := newFIFO(func(*pod) { pending-- })
+
+	q.replace(pods)
+	for pending > 0 {
+		q.pop()
+	}
+}
+
 func newTypedDeltaFIFO(process func(*pod)) fifo {
 	q := typedqueue.NewDeltaFIFO(podKey)
 	q.KnownObjects = typedqueue.NewStore(podKey)
@@ -73,8 +93,9 @@ func newTypedDeltaFIFO(process func(*pod)) fifo {
 		return nil
 	}
 	return fifo{
-		add: q.Add,
-		pop: func() { must(q.Pop(context.Background(), processDeltas)) },
+		add:     q.Add,
+		replace: q.Replace,
+		pop:     func() { must(q.Pop(context.Background(), processDeltas)) },
 	}
 }
 
@@ -99,10 +120,9 @@ func newBatchingRealFIFO(process func(*pod)) fifo {
 		}
 		return nil
 	}
-	return fifo{
-		add: func(p *pod) { must(q.Add(p)) },
-		pop: func() { must(q.PopBatch(processBatch, processSingle)) },
-	}
+	f := adaptClientGoFIFO(q, process)
+	f.pop = func() { must(q.PopBatch(processBatch, processSingle)) }
+	return f
 }
 
 func realFIFOOptions() cache.RealFIFOOptions {
@@ -116,6 +136,13 @@ func adaptClientGoFIFO(q cache.Queue, process func(*pod)) fifo {
 	processDeltas := clientGoPopFunc(process)
 	return fifo{
 		add: func(p *pod) { must(q.Add(p)) },
+		replace: func(pods []*pod) {
+			objs := make([]any, len(pods))
+			for i, p := range pods {
+				objs[i] = p
+			}
+			must(q.Replace(objs, ""))
+		},
 		pop: func() {
 			_, err := q.Pop(processDeltas)
 			must(err)

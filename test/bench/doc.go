@@ -3,5 +3,6 @@
 //
 // The script run.sh runs the benchmarks and summarizes them with benchstat. See
 // docs/benchmarks.md for the method and the results. The tests check that each
-// implementation really does the work that it is timed on.
+// implementation really does the work that it is timed on. Measuring CPU time
+// requires Unix.
 package bench

@@ -1,3 +1,5 @@
+//go:build unix
+
 package bench
 
 import (
@@ -6,8 +8,11 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
@@ -31,6 +36,37 @@ func makeItems(n int) []string {
 	}
 	return items
 }
+
+const (
+	podsPerNode  = 100
+	podsPerOwner = 10
+)
+
+// A pod is the object that the FIFOs and stores hold. Its key is precomputed,
+// so that the benchmarks compare containers and not key functions.
+type pod struct {
+	key   string
+	node  string
+	owner string
+}
+
+// makePods returns a pod for each of makeItems(n), with podsPerNode consecutive
+// pods on each node. The nodes are numbered from firstNode.
+func makePods(n, firstNode int) []*pod {
+	pods := make([]*pod, n)
+	for i, key := range makeItems(n) {
+		pods[i] = &pod{
+			key:   key,
+			node:  "node-" + strconv.Itoa(firstNode+i/podsPerNode),
+			owner: "owner-" + strconv.Itoa(i/podsPerOwner),
+		}
+	}
+	return pods
+}
+
+func podKey(p *pod) string { return p.key }
+
+func clientGoPodKey(obj any) (string, error) { return obj.(*pod).key, nil }
 
 // compare runs bench as a sub-benchmark for each implementation. The order is
 // random, so that none of them always inherits a cold or a warm process.
@@ -59,6 +95,58 @@ func measure(b *testing.B, pass func()) {
 	items := float64(b.N) * benchItems
 	b.ReportMetric(float64(used.Nanoseconds())/items, "cpu-ns/item")
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/items, "wall-ns/item")
+}
+
+// cpuTime returns the user and system time that the process has used so far.
+func cpuTime(b *testing.B) time.Duration {
+	b.Helper()
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatalf("reading CPU time: %v", err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+// measureMemory reports the live heap per item of a container that fill creates
+// with n items. The container must stay reachable until release is called.
+func measureMemory(b *testing.B, n int, fill func() (release func())) {
+	baseline := liveHeap()
+	size := func() int64 {
+		release := fill()
+		defer release()
+		return liveHeap() - baseline
+	}
+
+	var total int64
+	for b.Loop() {
+		total += size()
+		waitForRelease(b, baseline)
+	}
+	b.ReportMetric(float64(total)/float64(b.N*n), "B/item")
+}
+
+// waitForRelease collects garbage until the live heap is back near baseline.
+// Goroutines and timers can keep a container alive for a moment after release,
+// which would distort the next measurement.
+func waitForRelease(b *testing.B, baseline int64) {
+	const (
+		tolerance      = 100 << 10 // bytes
+		maxCollections = 100
+	)
+	for range maxCollections {
+		if liveHeap() <= baseline+tolerance {
+			return
+		}
+	}
+	b.Fatalf("%d bytes are still live after release", liveHeap()-baseline)
+}
+
+// liveHeap collects garbage and returns the size of what remains, in bytes.
+func liveHeap() int64 {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
 }
 
 // must panics if err is not nil. No call in these workloads should fail.

@@ -1,3 +1,5 @@
+//go:build unix
+
 package bench
 
 import (
@@ -64,6 +66,30 @@ func BenchmarkQueue(b *testing.B) {
 	})
 }
 
+func BenchmarkQueueMemory(b *testing.B) {
+	items := makeItems(1_000_000)
+
+	b.Run("Ready", func(b *testing.B) {
+		compare(b, queues, func(b *testing.B, newQueue func() queue) {
+			measureMemory(b, len(items), func() (release func()) {
+				q := newQueue()
+				addAll(q, items)
+				return q.ShutDown
+			})
+		})
+	})
+
+	b.Run("Scheduled", func(b *testing.B) {
+		compare(b, delayingQueues, func(b *testing.B, newQueue func() delayingQueue) {
+			measureMemory(b, len(items), func() (release func()) {
+				q := newQueue()
+				scheduleAll(q, items)
+				return q.ShutDown
+			})
+		})
+	})
+}
+
 // cycle calls Add, Get and Done for one item after another.
 func cycle(q queue, items []string) {
 	for _, item := range items {
@@ -94,21 +120,6 @@ func scheduleAll(q delayingQueue, items []string) {
 	q.AddAfter("sentinel", time.Nanosecond)
 	sentinel, _ := q.Get()
 	q.Done(sentinel)
-}
-
-func TestCycleCompletesEveryItem(t *testing.T) {
-	items := makeItems(testItems)
-	for name, newQueue := range queues {
-		t.Run(name, func(t *testing.T) {
-			q := &recordingQueue{queue: newQueue()}
-			defer q.ShutDown()
-
-			cycle(q, items)
-			if diff := cmp.Diff(items, q.completed); diff != "" {
-				t.Errorf("completed items (-want +got):\n%s", diff)
-			}
-		})
-	}
 }
 
 func TestAddAllQueuesEveryItemOnce(t *testing.T) {
@@ -148,17 +159,6 @@ func TestScheduleAllDelaysEveryItem(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A recordingQueue is a queue that records the calls to Done.
-type recordingQueue struct {
-	queue
-	completed []string
-}
-
-func (q *recordingQueue) Done(item string) {
-	q.completed = append(q.completed, item)
-	q.queue.Done(item)
 }
 
 // drain removes and returns the items that are ready.

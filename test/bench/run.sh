@@ -30,7 +30,7 @@ summarize() {
 
 go test -c -o "$binary"
 
-# The size of a queue hardly varies, so one sample is enough.
+# Memory use hardly varies, so one sample is enough.
 echo 'Unit B/item assume=exact' >"$results"
 echo 'memory' >&2
 run Memory 1x
@@ -39,12 +39,12 @@ run Memory 1x
 # change in the machine's speed would look like a difference between them.
 for round in $(seq "$rounds"); do
 	echo "round $round of $rounds" >&2
-	run 'Runner|Queue|DeltaFIFO|Store' "$benchtime"
+	run '(Runner|Queue|DeltaFIFO|Store|Informer)$' "$benchtime"
 done
 
 for unit in cpu-ns/item wall-ns/item; do
-	for benchmark in Runner Queue DeltaFIFO Store; do
+	for benchmark in Runner Queue DeltaFIFO Store Informer; do
 		summarize "$benchmark" "$unit"
 	done
 done
-summarize Memory B/item
+summarize /Memory/ B/item

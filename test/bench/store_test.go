@@ -1,6 +1,9 @@
+//go:build unix
+
 package bench
 
 import (
+	"runtime"
 	"testing"
 
 	"k8s.io/client-go/tools/cache"
@@ -8,7 +11,7 @@ import (
 	"example.com/typedqueue"
 )
 
-// A store holds pods and indexes them by node.
+// A store holds pods and indexes them by node and by owner.
 type store struct {
 	update func(*pod)            // adds or replaces a pod
 	lookUp func(node string) int // fetches a node's pods and returns their number
@@ -21,6 +24,12 @@ var stores = map[string]func() store{
 
 func BenchmarkStore(b *testing.B) {
 	pods := makePods(benchItems, 0)
+
+	b.Run("Add", func(b *testing.B) {
+		compare(b, stores, func(b *testing.B, newStore func() store) {
+			measure(b, func() { updateAll(newStore(), pods) })
+		})
+	})
 
 	b.Run("UpdateSameNode", func(b *testing.B) {
 		benchmarkUpdate(b, pods, makePods(benchItems, 0))
@@ -35,6 +44,17 @@ func BenchmarkStore(b *testing.B) {
 			s := newStore()
 			updateAll(s, pods)
 			measure(b, func() { lookUpAll(s, pods) })
+		})
+	})
+}
+
+func BenchmarkStoreMemory(b *testing.B) {
+	pods := makePods(benchItems, 0)
+	compare(b, stores, func(b *testing.B, newStore func() store) {
+		measureMemory(b, len(pods), func() (release func()) {
+			s := newStore()
+			updateAll(s, pods)
+			return func() { runtime.KeepAlive(s) }
 		})
 	})
 }
@@ -71,6 +91,7 @@ func lookUpAll(s store, pods []*pod) int {
 func newTypedStore() store {
 	s := typedqueue.NewStore(podKey)
 	byNode := typedqueue.NewIndex(s, func(p *pod) []string { return []string{p.node} })
+	typedqueue.NewIndex(s, func(p *pod) []string { return []string{p.owner} })
 	return store{
 		update: s.Update,
 		lookUp: func(node string) int { return len(byNode.Get(node)) },
@@ -78,9 +99,10 @@ func newTypedStore() store {
 }
 
 func newClientGoStore() store {
-	const byNode = "node"
+	const byNode, byOwner = "node", "owner"
 	s := cache.NewIndexer(clientGoPodKey, cache.Indexers{
-		byNode: func(obj any) ([]string, error) { return []string{obj.(*pod).node}, nil },
+		byNode:  func(obj any) ([]string, error) { return []string{obj.(*pod).node}, nil },
+		byOwner: func(obj any) ([]string, error) { return []string{obj.(*pod).owner}, nil },
 	})
 	return store{
 		update: func(p *pod) { must(s.Update(p)) },

@@ -1,0 +1,180 @@
+//go:build unix
+
+package bench
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+
+	"example.com/typedqueue"
+)
+
+// An object is what the informers hold. A SharedIndexInformer accepts only
+// Kubernetes objects.
+type object = metav1.PartialObjectMetadata
+
+// A runInformerFunc runs an informer with one handler and no indexes until ctx
+// is done. The informer lists objs and then watches updates.
+type runInformerFunc func(ctx context.Context, objs []*object, updates chan watch.Event, handle func(*object))
+
+var informers = map[string]runInformerFunc{
+	"typedqueue": runTypedInformer,
+	"client-go":  runSharedIndexInformer,
+}
+
+func BenchmarkInformer(b *testing.B) {
+	first, second := makeObjects(benchItems, "1"), makeObjects(benchItems, "2")
+
+	b.Run("Sync", func(b *testing.B) {
+		compare(b, informers, func(b *testing.B, run runInformerFunc) {
+			measure(b, func() {
+				_, stop := syncInformer(run, first, func(*object) {})
+				stop()
+			})
+		})
+	})
+
+	b.Run("Update", func(b *testing.B) {
+		compare(b, informers, func(b *testing.B, run runInformerFunc) {
+			current, next := first, second
+			update, stop := syncInformer(run, current, func(*object) {})
+			defer stop()
+
+			measure(b, func() {
+				update(next)
+				current, next = next, current
+			})
+		})
+	})
+}
+
+func BenchmarkInformerMemory(b *testing.B) {
+	objs := makeObjects(benchItems, "1")
+	compare(b, informers, func(b *testing.B, run runInformerFunc) {
+		measureMemory(b, len(objs), func() (release func()) {
+			_, stop := syncInformer(run, objs, func(*object) {})
+			return stop
+		})
+	})
+}
+
+// makeObjects returns an object for each of makeItems(n). They have no
+// namespace, so both informers use the name as the key.
+func makeObjects(n int, version string) []*object {
+	objs := make([]*object, n)
+	for i, name := range makeItems(n) {
+		objs[i] = &object{ObjectMeta: metav1.ObjectMeta{Name: name, ResourceVersion: version}}
+	}
+	return objs
+}
+
+// syncInformer starts an informer and waits until handle has seen all of objs.
+// update waits likewise, so that no informer can coalesce two updates.
+func syncInformer(run runInformerFunc, objs []*object, handle func(*object)) (update func([]*object), stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	updates := make(chan watch.Event, watch.DefaultChanSize)
+
+	var running, unhandled sync.WaitGroup
+	unhandled.Add(len(objs))
+	running.Go(func() {
+		run(ctx, objs, updates, func(obj *object) {
+			handle(obj)
+			unhandled.Done()
+		})
+	})
+	unhandled.Wait()
+
+	update = func(objs []*object) {
+		unhandled.Add(len(objs))
+		for _, obj := range objs {
+			updates <- watch.Event{Type: watch.Modified, Object: obj}
+		}
+		unhandled.Wait()
+	}
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	return update, stop
+}
+
+func runTypedInformer(ctx context.Context, objs []*object, updates chan watch.Event, handle func(*object)) {
+	source := func(ctx context.Context, sink typedqueue.Sink[*object]) error {
+		sink.Replace(objs)
+		for {
+			select {
+			case event := <-updates:
+				sink.Update(event.Object.(*object))
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+
+	informer := typedqueue.NewInformer((*object).GetName, source)
+	informer.AddHandler(typedqueue.Handler[string, *object]{
+		OnAdd:    func(_ string, obj *object, _ bool) { handle(obj) },
+		OnUpdate: func(_ string, _, obj *object) { handle(obj) },
+	})
+	if err := informer.Run(ctx); ctx.Err() == nil {
+		panic(err)
+	}
+}
+
+func runSharedIndexInformer(ctx context.Context, objs []*object, updates chan watch.Event, handle func(*object)) {
+	source := listerWatcher{objs: objs, updates: updates}
+	informer := cache.NewSharedIndexInformer(source, new(object), 0, nil)
+	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(obj any) { handle(obj.(*object)) },
+		UpdateFunc: func(_, obj any) { handle(obj.(*object)) },
+	})
+	must(err)
+	informer.RunWithContext(ctx)
+}
+
+// A listerWatcher is the source of a SharedIndexInformer.
+type listerWatcher struct {
+	objs    []*object
+	updates chan watch.Event
+}
+
+// List returns a list of pointers, since client-go would copy struct values.
+func (lw listerWatcher) List(metav1.ListOptions) (runtime.Object, error) {
+	items := make([]runtime.Object, len(lw.objs))
+	for i, obj := range lw.objs {
+		items[i] = obj
+	}
+	return &internalversion.List{Items: items}, nil
+}
+
+func (lw listerWatcher) Watch(metav1.ListOptions) (watch.Interface, error) {
+	return watch.NewProxyWatcher(lw.updates), nil
+}
+
+// IsWatchListSemanticsUnSupported makes client-go call List.
+func (listerWatcher) IsWatchListSemanticsUnSupported() bool { return true }
+
+func TestInformersHandleEveryVersion(t *testing.T) {
+	first, second := makeObjects(testItems, "1"), makeObjects(testItems, "2")
+	for name, run := range informers {
+		t.Run(name, func(t *testing.T) {
+			var got []*object
+			update, stop := syncInformer(run, first, func(obj *object) { got = append(got, obj) })
+			update(second)
+			stop()
+
+			if diff := cmp.Diff(slices.Concat(first, second), got); diff != "" {
+				t.Errorf("handled objects (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
