@@ -25,6 +25,10 @@ const (
 	// gives the watches time to deliver the change that invalidated the task.
 	postponeDelay = 100 * time.Millisecond
 
+	// blockedDelay is how long a blocked key waits between attempts. The handoff
+	// ends the wait early.
+	blockedDelay = time.Minute
+
 	// backgroundPriority is for keys that probably need no work.
 	backgroundPriority = -1
 )
@@ -65,17 +69,20 @@ func (p Prefixes) check() {
 // The function's result is interpreted like the result of
 // [typedqueue.Runner.Process], with one exception. If the result wraps ErrFenced
 // or [ErrStale], or membership was lost during the call, the key is postponed as
-// if by [typedqueue.RetryAfter], and the attempt counts as neither a success nor
-// a failure.
+// if by [typedqueue.RetryAfter]. The attempt counts as neither a success nor a
+// failure, and is not logged.
 type ReconcileFunc[V any] func(ctx context.Context, task *Task[V]) error
 
 // A Controller is one replica of a sharded controller. It watches all objects
 // and reconciles the objects that it owns. Create one with [NewController], and
 // set its fields before calling Run.
 type Controller[V any] struct {
-	// Name identifies the replica. A replica that rejoins under the same name
-	// gets the same keys back. If the name is in use, Run waits for the member with
-	// that name to leave. If Name is empty, a new name is generated on every join.
+	// Name identifies the replica, and should stay the same across restarts, as
+	// a host name does. If the name is in use, Run waits for the member with that
+	// name to leave.
+	//
+	// If Name is empty, a new name is generated on every join. Each crash then
+	// leaves behind an extra member, which owns keys until its lease expires.
 	Name string
 
 	// TTL is the lifetime of the replica's lease: about how long its keys go
@@ -103,7 +110,7 @@ type Controller[V any] struct {
 	RateLimit *rate.Limiter
 
 	// Informers run alongside the Controller's own informers. The replica joins the
-	// group only after all of them have synced.
+	// group only after all of them have synced. After that, they may lag.
 	Informers []typedqueue.Runnable
 
 	// OnFailure, if non-nil, is called after each failed task, as described for
@@ -126,11 +133,13 @@ type Controller[V any] struct {
 	// this informer. If Objects.Logger is nil, Run sets it to the Controller's
 	// logger. An object that cannot be decoded is reported as a terminal failure
 	// instead of being reconciled.
+	//
+	// Only a task's own object is checked against etcd. The others may be stale.
 	Objects *typedqueue.Informer[string, Object[V]]
 
 	client   *clientv3.Client
 	prefixes Prefixes
-	effects  *typedqueue.Informer[string, Object[[]byte]]
+	effects  *typedqueue.Informer[string, Object[struct{}]] // revisions only
 	shard    *shard
 	running  atomic.Bool
 }
@@ -141,12 +150,12 @@ type Controller[V any] struct {
 // prefix is empty or begins with another.
 func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode DecodeFunc[V]) *Controller[V] {
 	prefixes.check()
-	raw := func(value []byte) ([]byte, error) { return value, nil }
+	ignoreValue := func([]byte) (struct{}, error) { return struct{}{}, nil }
 	c := &Controller[V]{
 		Objects:  newInformer(client, prefixes.Objects, decode),
 		client:   client,
 		prefixes: prefixes,
-		effects:  newInformer(client, prefixes.Effects, raw),
+		effects:  newInformer(client, prefixes.Effects, ignoreValue),
 	}
 	c.Queue.RetryOnAdd = true
 	c.shard = newShard(&c.Queue, c.keys, c.priority)
@@ -166,8 +175,8 @@ var errAlreadyRunning = errors.New("etcd: controller is already running")
 
 // Run joins the group and reconciles this replica's keys. It calls reconcile
 // when the replica gains a key, when the key's object changes or is deleted,
-// and when its effect is deleted or turns out to be older than the object. If
-// the replica loses its membership, Run keeps trying to rejoin.
+// and when an effect is deleted or has no object. If the replica loses its
+// membership, Run keeps trying to rejoin.
 //
 // Run stops and returns as [typedqueue.Runner.Run] does, and leaves the group
 // after the last task has ended. Run may then be called again.
@@ -219,7 +228,7 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 		RateLimit:   c.RateLimit,
 		Informers:   append([]typedqueue.Runnable{coord}, informers...),
 		OnFailure:   c.OnFailure,
-		Logger:      logger,
+		Logger:      slog.New(quietHandler{logger.Handler()}),
 		Process: func(ctx context.Context, key string) error {
 			return c.process(ctx, key, reconcile)
 		},
@@ -231,42 +240,57 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 // reconcile ran and succeeded while the replica was a member.
 func (c *Controller[V]) process(ctx context.Context, key string, reconcile ReconcileFunc[V]) error {
 	m, epochStart, err := c.shard.acquire(key)
+	if errors.Is(err, errBlocked) {
+		return postpone(blockedDelay, err)
+	}
 	if err != nil {
 		// The queue ignores this result if acquire has canceled the key.
-		return typedqueue.RetryAfter(postponeDelay, err)
+		return postpone(postponeDelay, err)
 	}
 	defer c.shard.release(key)
-
-	// Commit relies on the task ending before the key is released.
-	task := c.newTask(key, m, epochStart)
-	defer task.ended.Store(true)
-	if err := task.Object.Err; err != nil {
-		return typedqueue.Terminal(fmt.Errorf("etcd: decode %q: %w", key, err))
-	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(m.ctx, func() { cancel(ErrFenced) })
 	defer stop()
 
-	err = reconcile(ctx, task)
+	err = c.runTask(ctx, c.newTask(key, m, epochStart), reconcile)
 	switch {
 	case errors.Is(err, ErrFenced), errors.Is(err, ErrStale):
-		return typedqueue.RetryAfter(postponeDelay, err)
+		return postpone(postponeDelay, err)
 	case m.ctx.Err() != nil:
 		// Even a nil result may only mean that reconcile was cut short.
-		return typedqueue.RetryAfter(postponeDelay, errNotMember)
+		return postpone(postponeDelay, errNotMember)
 	}
 	return err
 }
 
+// runTask calls reconcile if the task's object is current and well formed.
+func (c *Controller[V]) runTask(ctx context.Context, task *Task[V], reconcile ReconcileFunc[V]) error {
+	// Commit relies on the task ending before the key is released.
+	defer task.ended.Store(true)
+
+	switch err := task.begin(ctx); {
+	case errors.Is(err, ErrFenced), errors.Is(err, ErrStale), errors.Is(err, context.Canceled):
+		return err
+	case err != nil:
+		// Trouble with etcd must not use up the key's MaxAttempts.
+		return typedqueue.RetryAfter(retryInterval, err)
+	case !c.shard.alive(task.membership):
+		// The response may predate a suspension of the process.
+		return ErrFenced
+	}
+	if err := task.Object.Err; err != nil {
+		return typedqueue.Terminal(fmt.Errorf("etcd: decode %q: %w", task.Key, err))
+	}
+	return reconcile(ctx, task)
+}
+
 func (c *Controller[V]) newTask(key string, m *membership, epochStart int64) *Task[V] {
 	object, _ := c.Objects.Store().Get(key)
-	effect, _ := c.effects.Store().Get(key)
 	return &Task[V]{
 		Key:        key,
 		Object:     object,
-		Effect:     effect,
 		Member:     m.name,
 		Lease:      m.lease,
 		Epoch:      epochStart,
@@ -296,8 +320,9 @@ type Stats struct {
 	// Owned is the number of objects that the replica owns.
 	Owned int
 
-	// Blocked is the number of keys that wait, outside the queue, for their
-	// previous owner to hand them off.
+	// Blocked is the number of keys that wait for another member to hand them
+	// off. The queue counts them as delayed, and its Snapshot lists them with an
+	// error that names the member.
 	Blocked int
 
 	// MembershipsLost counts the times that the replica has lost its
@@ -330,10 +355,11 @@ func (c *Controller[V]) objectChanged(key string, _ Object[V]) []string {
 }
 
 // effectChanged returns the keys to enqueue after a change to key's effect. A
-// task's own commit normally needs no further task. But if the effect arrives
-// after a newer object, the task for that object saw an outdated effect.
-func (c *Controller[V]) effectChanged(key string, _ Object[[]byte]) []string {
-	if !c.Owns(key) || c.upToDate(key) {
+// task is needed only if the effect is now missing or orphaned.
+func (c *Controller[V]) effectChanged(key string, _ Object[struct{}]) []string {
+	_, hasObject := c.Objects.Store().Get(key)
+	_, hasEffect := c.effects.Store().Get(key)
+	if !c.Owns(key) || hasObject == hasEffect {
 		return nil
 	}
 	return []string{key}
@@ -348,16 +374,10 @@ func (c *Controller[V]) keys() typedqueue.Set[string] {
 // priority returns the priority of a key that the replica has gained. Most such
 // keys are up to date, and real changes should not wait behind them.
 func (c *Controller[V]) priority(key string) int {
-	if c.upToDate(key) {
+	object, hasObject := c.Objects.Store().Get(key)
+	effect, hasEffect := c.effects.Store().Get(key)
+	if hasObject == hasEffect && effect.Revision >= object.Revision {
 		return backgroundPriority
 	}
 	return 0
-}
-
-// upToDate reports whether key's effect is at least as new as its object, or
-// neither exists.
-func (c *Controller[V]) upToDate(key string) bool {
-	object, hasObject := c.Objects.Store().Get(key)
-	effect, hasEffect := c.effects.Store().Get(key)
-	return hasObject == hasEffect && effect.Revision >= object.Revision
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
@@ -33,13 +34,30 @@ func newTestController(client *clientv3.Client) *Controller[string] {
 	return c
 }
 
+// A stubKV fails every transaction with err or, if err is nil, answers it as a
+// read that found nothing.
+type stubKV struct {
+	etcdserverpb.KVClient
+	err     error
+	latency time.Duration
+}
+
+func (kv stubKV) Txn(context.Context, *etcdserverpb.TxnRequest, ...grpc.CallOption) (*etcdserverpb.TxnResponse, error) {
+	time.Sleep(kv.latency)
+	empty := &etcdserverpb.ResponseOp_ResponseRange{ResponseRange: new(etcdserverpb.RangeResponse)}
+	return &etcdserverpb.TxnResponse{Succeeded: true, Responses: []*etcdserverpb.ResponseOp{{Response: empty}}}, kv.err
+}
+
 func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
+	block := func(s *shard, m *membership) { s.apply(m, peerReport(peerJoinRev, selfKey)) }
 	tests := []struct {
 		name      string
 		key       string
 		setup     func(*shard, *membership)
-		loseLease bool  // during reconcile
-		result    error // of reconcile
+		etcdErr   error
+		loseLease bool                      // during reconcile
+		result    error                     // of reconcile
+		then      func(*shard, *membership) // after the first attempt
 		want      typedqueue.Stats
 	}{
 		{
@@ -85,10 +103,10 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			want:  typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
 		},
 		{
-			name:  "not a member",
-			key:   selfKey,
-			setup: func(s *shard, m *membership) { s.end(m, errLeaseExpired) },
-			want:  typedqueue.Stats{Paused: true, Ready: 1},
+			name:    "etcd fails before the task",
+			key:     selfKey,
+			etcdErr: errors.New("too many requests"),
+			want:    typedqueue.Stats{Delayed: 1, Postponed: 1},
 		},
 		{
 			name:  "owned by the peer",
@@ -97,10 +115,24 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			want:  typedqueue.Stats{},
 		},
 		{
-			name:  "held by the peer",
+			name:  "blocked",
 			key:   selfKey,
-			setup: func(s *shard, m *membership) { s.apply(m, peerReport(peerJoinRev, selfKey)) },
-			want:  typedqueue.Stats{},
+			setup: block,
+			want:  typedqueue.Stats{Delayed: 1, Postponed: 1},
+		},
+		{
+			name:  "blocked and then handed off",
+			key:   selfKey,
+			setup: block,
+			then:  func(s *shard, m *membership) { s.apply(m, peerReport(peerJoinRev+1)) },
+			want:  typedqueue.Stats{Postponed: 1, Succeeded: 1},
+		},
+		{
+			name:  "blocked until the membership ends",
+			key:   selfKey,
+			setup: block,
+			then:  func(s *shard, m *membership) { s.end(m, errLeaseExpired) },
+			want:  typedqueue.Stats{Paused: true, Ready: 1, Postponed: 1},
 		},
 	}
 	for _, tt := range tests {
@@ -108,7 +140,8 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// Substitute a queue that does not wait for the informers.
 				var queue typedqueue.RateLimitingQueue[string]
-				c := newTestController(new(clientv3.Client))
+				kv := clientv3.NewKVFromKVClient(stubKV{err: tt.etcdErr}, nil)
+				c := newTestController(&clientv3.Client{KV: kv})
 				c.shard = newShard(&queue, c.keys, c.priority)
 				m := joinAlone(t, c.shard)
 				if tt.setup != nil {
@@ -129,6 +162,10 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 				queue.Add(tt.key)
 				go runner.Run(t.Context())
 				synctest.Wait()
+				if tt.then != nil {
+					tt.then(c.shard, m)
+					synctest.Wait()
+				}
 
 				ignore := cmpopts.IgnoreFields(typedqueue.Stats{}, "Adds", "Completed")
 				if diff := cmp.Diff(tt.want, queue.Stats(), ignore); diff != "" {
@@ -137,6 +174,19 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNoTaskStartsIfLeaseExpiresDuringItsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kv := clientv3.NewKVFromKVClient(stubKV{latency: time.Minute}, nil)
+		c := newTestController(&clientv3.Client{KV: kv})
+		m := joinAlone(t, c.shard)
+		m.deadline = time.Now().Add(time.Second)
+
+		if err := c.process(t.Context(), selfKey, succeed); !errors.Is(err, ErrFenced) {
+			t.Errorf("process = %v, want %v", err, ErrFenced)
+		}
+	})
 }
 
 func TestUpToDateKeysHaveBackgroundPriority(t *testing.T) {
@@ -157,7 +207,7 @@ func TestUpToDateKeysHaveBackgroundPriority(t *testing.T) {
 			c.Objects.Store().Add(Object[string]{Key: "key", Revision: tt.object})
 		}
 		if tt.effect != 0 {
-			c.effects.Store().Add(Object[[]byte]{Key: "key", Revision: tt.effect})
+			c.effects.Store().Add(Object[struct{}]{Key: "key", Revision: tt.effect})
 		}
 		if got := c.priority("key"); got != tt.want {
 			t.Errorf("%s: priority = %d, want %d", tt.name, got, tt.want)
@@ -269,100 +319,30 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 	withPrefixes := func(objects, effects, members string) {
 		NewController(client, Prefixes{Objects: objects, Effects: effects, Members: members}, decodeString)
 	}
+	run := func(c *Controller[string]) { c.Run(t.Context(), succeed) }
 	tests := []struct {
-		name string
 		call func()
 		want string
 	}{
-		{
-			name: "nil client",
-			call: func() { Source(nil, "/s/", decodeString) },
-			want: "typedqueue: nil client",
-		},
-		{
-			name: "empty prefix",
-			call: func() { Source(client, "", decodeString) },
-			want: "typedqueue: empty prefix",
-		},
-		{
-			name: "nil decode",
-			call: func() { Source[string](client, "/s/", nil) },
-			want: "typedqueue: nil decode function",
-		},
-		{
-			name: "nested prefixes",
-			call: func() { withPrefixes("/s/", "/e/", "/s/m/") },
-			want: `typedqueue: prefix "/s/m/" begins with prefix "/s/"`,
-		},
-		{
-			name: "equal prefixes",
-			call: func() { withPrefixes("/s/", "/s/", "/m/") },
-			want: `typedqueue: prefix "/s/" begins with prefix "/s/"`,
-		},
-		{
-			name: "missing prefix",
-			call: func() { withPrefixes("/s/", "/e/", "") },
-			want: "typedqueue: empty prefix",
-		},
-		{
-			name: "nil reconcile",
-			call: func() { newTestController(client).Run(t.Context(), nil) },
-			want: "typedqueue: nil reconcile function",
-		},
-		{
-			name: "negative TTL",
-			call: func() {
-				c := newTestController(client)
-				c.TTL = -time.Second
-				c.Run(t.Context(), succeed)
-			},
-			want: "typedqueue: negative Controller.TTL",
-		},
-		{
-			name: "negative Workers",
-			call: func() {
-				c := newTestController(client)
-				c.Workers = -1
-				c.Run(t.Context(), succeed)
-			},
-			want: "typedqueue: negative Controller.Workers",
-		},
-		{
-			name: "negative MaxAttempts",
-			call: func() {
-				c := newTestController(client)
-				c.MaxAttempts = -1
-				c.Run(t.Context(), succeed)
-			},
-			want: "typedqueue: negative Controller.MaxAttempts",
-		},
+		{func() { Source(nil, "/s/", decodeString) }, "nil client"},
+		{func() { Source(client, "", decodeString) }, "empty prefix"},
+		{func() { Source[string](client, "/s/", nil) }, "nil decode function"},
+		{func() { withPrefixes("/s/", "/e/", "") }, "empty prefix"},
+		{func() { withPrefixes("/s/", "/e/", "/s/m/") }, `prefix "/s/m/" begins with prefix "/s/"`},
+		{func() { withPrefixes("/s/", "/s/", "/m/") }, `prefix "/s/" begins with prefix "/s/"`},
+		{func() { newTestController(client).Run(t.Context(), nil) }, "nil reconcile function"},
+		{func() { run(&Controller[string]{TTL: -1}) }, "negative Controller.TTL"},
+		{func() { run(&Controller[string]{Workers: -1}) }, "negative Controller.Workers"},
+		{func() { run(&Controller[string]{MaxAttempts: -1}) }, "negative Controller.MaxAttempts"},
 	}
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
+		t.Run(tt.want, func(t *testing.T) {
 			defer func() {
-				if got := recover(); got != tt.want {
-					t.Errorf("panic = %v, want %s", got, tt.want)
+				if got, want := recover(), "typedqueue: "+tt.want; got != want {
+					t.Errorf("panic = %v, want %s", got, want)
 				}
 			}()
 			tt.call()
 		})
-	}
-}
-
-func TestCommitAfterMembershipEndsIsFenced(t *testing.T) {
-	// This client has no connection, and panics if Commit sends a request.
-	c := newTestController(new(clientv3.Client))
-	m := joinAlone(t, c.shard)
-
-	var commitErr error
-	c.process(t.Context(), selfKey, func(ctx context.Context, task *Task[string]) error {
-		c.shard.end(m, errLeaseExpired)
-		<-ctx.Done()
-		_, commitErr = task.Commit(ctx, clientv3.OpDelete(task.EffectKey()))
-		return commitErr
-	})
-
-	if !errors.Is(commitErr, ErrFenced) {
-		t.Errorf("Commit() = %v, want %v", commitErr, ErrFenced)
 	}
 }

@@ -66,17 +66,18 @@ func (c *coordinator) Run(ctx context.Context) error {
 	defer c.leave(context.WithoutCancel(ctx))
 
 	joinLimit := rate.NewLimiter(rate.Every(retryInterval), 1)
-	var lostAt time.Time
+	var downSince time.Time
 	for {
 		m, err := c.joinWithRetry(ctx, joinLimit)
 		if err != nil {
 			return err
 		}
-		if lostAt.IsZero() {
-			c.logger.InfoContext(ctx, "etcd: membership acquired", "member", m.name)
+		members := m.view.currentEpoch().members
+		if downSince.IsZero() {
+			c.logger.InfoContext(ctx, "etcd: membership acquired", "member", m.name, "members", members)
 		} else {
 			c.logger.InfoContext(ctx, "etcd: membership restored; queue resumed",
-				"member", m.name, "downtime", time.Since(lostAt).Round(time.Millisecond))
+				"member", m.name, "members", members, "downtime", time.Since(downSince).Round(time.Second))
 		}
 
 		c.maintain(m)
@@ -84,7 +85,8 @@ func (c *coordinator) Run(ctx context.Context) error {
 			return err
 		}
 
-		lostAt = time.Now()
+		// The loss may be noticed a TTL late or, after a suspension, much later.
+		downSince = m.renewedAt
 		c.shard.membershipsLost.Add(1)
 		c.logger.WarnContext(ctx, "etcd: membership lost; queue paused",
 			"member", m.name, "err", context.Cause(m.ctx))
@@ -180,6 +182,7 @@ func (c *coordinator) register(ctx context.Context, cancel context.CancelCauseFu
 		ctx:        ctx,
 		cancel:     cancel,
 		reportDue:  make(chan struct{}, 1),
+		renewedAt:  requestedAt,
 		view:       newView(name, members, newPlacement),
 		deadline:   requestedAt.Add(c.ttl),
 	}
@@ -241,9 +244,22 @@ func (c *coordinator) watchMembers(m *membership) {
 				deleted:  event.Type == clientv3.EventTypeDelete,
 				record:   parseMemberRecord(event.Kv.CreateRevision, event.Kv.Value),
 			})
+			c.logPeerChange(m, event)
 		}
 	})
 	c.shard.end(m, err)
+}
+
+// logPeerChange logs event if it is another member's join or leave.
+func (c *coordinator) logPeerChange(m *membership, event *clientv3.Event) {
+	if event.IsModify() || m.ctx.Err() != nil {
+		return
+	}
+	msg := "etcd: peer left"
+	if event.IsCreate() {
+		msg = "etcd: peer joined"
+	}
+	c.logger.InfoContext(m.ctx, msg, "peer", c.memberName(event.Kv), "members", c.shard.members())
 }
 
 // monitorLease ends m when its session ends or its deadline passes.
@@ -279,13 +295,16 @@ func (c *coordinator) checkLease(m *membership, timeout time.Duration) {
 	// Count from the request, because the response may be arbitrarily old.
 	requestedAt := time.Now()
 	lease, err := c.client.TimeToLive(ctx, m.lease)
-	if err != nil {
+	if err != nil || lease.TTL <= 0 {
 		return // if this persists, the deadline passes
 	}
 
 	// A new leader adds extra time to a lease, which the next renewal takes away.
-	remaining := time.Duration(min(lease.TTL, lease.GrantedTTL)) * time.Second
-	c.shard.extendDeadline(m, requestedAt.Add(remaining))
+	granted := time.Duration(lease.GrantedTTL) * time.Second
+	remaining := min(time.Duration(lease.TTL)*time.Second, granted)
+	deadline := requestedAt.Add(remaining)
+	c.shard.extendDeadline(m, deadline)
+	m.renewedAt = deadline.Add(-granted)
 
 	// Advance idle watches to the current revision, so that they can resume after
 	// a reconnect despite compaction. If this fails, the next check tries again.

@@ -14,7 +14,7 @@ import (
 )
 
 // This controller keeps an uppercase copy of every value under /words/. It needs
-// an etcd server, and shares the work with any other process that runs it.
+// an etcd server, and shares the work with any other host that runs it.
 func ExampleController() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -28,6 +28,10 @@ func ExampleController() {
 	prefixes := etcd.Prefixes{Objects: "/words/", Effects: "/uppercase/", Members: "/members/"}
 	decode := func(value []byte) (string, error) { return string(value), nil }
 	c := etcd.NewController(client, prefixes, decode)
+	c.Name, err = os.Hostname()
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	err = c.Run(ctx, func(ctx context.Context, task *etcd.Task[string]) error {
 		op := clientv3.OpDelete(task.EffectKey())

@@ -181,14 +181,20 @@ func (v *view) owns(key string) bool {
 	return v.currentEpoch().ownerOf(key) == v.self
 }
 
-// blocked reports whether another member may hold key.
-func (v *view) blocked(key string) bool {
-	for name, record := range v.members {
-		if name != v.self && v.mayHold(name, record, key) {
-			return true
+// blocker returns another member that may hold key, if there is one.
+func (v *view) blocker(key string) (name string, blocked bool) {
+	for _, name := range v.currentEpoch().members {
+		if name != v.self && v.mayHold(name, v.members[name], key) {
+			return name, true
 		}
 	}
-	return false
+	return "", false
+}
+
+// blocked reports whether another member may hold key.
+func (v *view) blocked(key string) bool {
+	_, blocked := v.blocker(key)
+	return blocked
 }
 
 // mayHold reports whether the named member may hold key: either its latest

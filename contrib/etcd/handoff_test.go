@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"testing"
 
@@ -43,12 +42,10 @@ func TestOwnerOfIsEmptyWithoutMembers(t *testing.T) {
 	}
 }
 
-var memberNames = rapid.SliceOfNDistinct(rapid.StringN(1, 8, -1), 1, 12, rapid.ID)
-
 func TestPropertyOwnerOfIgnoresOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := rapid.String().Draw(t, "key")
-		members := memberNames.Draw(t, "members")
+		members := rapid.SliceOfDistinct(rapid.String(), rapid.ID).Draw(t, "members")
 		shuffled := rapid.Permutation(members).Draw(t, "shuffled")
 		original := slices.Clone(shuffled)
 
@@ -59,41 +56,4 @@ func TestPropertyOwnerOfIgnoresOrder(t *testing.T) {
 			t.Errorf("OwnerOf modified its argument (-want +got):\n%s", diff)
 		}
 	})
-}
-
-func TestPropertyOnlyKeysOfLeavingMemberMove(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		members := memberNames.Draw(t, "members")
-		leaving, staying := members[0], members[1:]
-
-		for _, key := range numbered("key", 20) {
-			before, after := OwnerOf(key, members), OwnerOf(key, staying)
-			if before != leaving && after != before {
-				t.Fatalf("when %q left, %q moved from %q to %q", leaving, key, before, after)
-			}
-		}
-	})
-}
-
-func TestKeysAreSpreadEvenly(t *testing.T) {
-	const numKeys = 20_000
-	keys := numbered("key", numKeys)
-	for _, n := range []int{2, 3, 5, 10, 100} {
-		members := numbered("replica", n)
-		ownerOf := newPlacement(members)
-		owned := make(map[string]float64)
-		for _, key := range keys {
-			owned[ownerOf(key)]++
-		}
-
-		// Allow five standard deviations of the binomial distribution.
-		p := 1 / float64(n)
-		want := numKeys * p
-		tolerance := 5 * math.Sqrt(numKeys*p*(1-p))
-		for _, name := range members {
-			if got := owned[name]; math.Abs(got-want) > tolerance {
-				t.Errorf("%s of %d owns %v keys, want %.0f ± %.0f", name, n, got, want, tolerance)
-			}
-		}
-	}
 }

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,7 +24,7 @@ var (
 var (
 	errNotMember = errors.New("etcd: replica is not a member")
 	errNotOwner  = errors.New("etcd: key is owned by another replica")
-	errBlocked   = errors.New("etcd: key has not been handed off yet")
+	errBlocked   = errors.New("etcd: waiting for a handoff")
 )
 
 // A membership lasts from joining the group until leaving it or losing the lease.
@@ -43,6 +44,10 @@ type membership struct {
 	// reportRev is the latest known revision of the member record. Reports and
 	// commits are conditional on this revision.
 	reportRev atomic.Int64
+
+	// renewedAt is the time of the lease's last known renewal, to within a
+	// second. Only monitorLease uses it while the membership lasts.
+	renewedAt time.Time
 
 	// These are guarded by shard.mu.
 	view     *view
@@ -72,7 +77,7 @@ type shard struct {
 	current *membership            // nil while not a member
 	resume  func()                 // ends the pause that lasts while current is nil
 	held    typedqueue.Set[string] // keys with a task, even of an earlier membership
-	blocked typedqueue.Set[string] // keys removed from the queue until their handoff
+	blocked typedqueue.Set[string] // keys postponed until their handoff
 }
 
 func newShard(
@@ -94,31 +99,45 @@ func newShard(
 // returns the membership under which the task runs, and the revision at which
 // the current epoch began.
 //
-// If key is blocked or not owned, acquire cancels it in the queue, so that the
-// attempt counts as neither a success nor a failure. Doing so under s.mu ensures
-// that acquire cannot cancel the Add that follows a later change to the view.
+// If key is not owned, acquire cancels it in the queue, so that the attempt
+// counts as neither a success nor a failure. Doing so under s.mu ensures that
+// acquire cannot cancel the Add that follows a later change to the view.
+//
+// If key is blocked, the caller must postpone it, so that it remains visible in
+// the queue. The shard ends the postponement when the key is handed off.
 func (s *shard) acquire(key string) (m *membership, epochStart int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	m = s.current
-	switch {
-	case m == nil:
+	if m == nil || !s.aliveLocked(m) {
 		return nil, 0, errNotMember
-	case hasPassed(m.deadline):
-		// After the process was suspended, workers may run before timers do.
-		s.endLocked(m, errLeaseExpired)
-		return nil, 0, errNotMember
-	case !m.view.owns(key):
+	}
+	if !m.view.owns(key) {
 		s.queue.Cancel(key)
 		return nil, 0, errNotOwner
-	case m.view.blocked(key):
-		s.queue.Cancel(key)
+	}
+	if peer, blocked := m.view.blocker(key); blocked {
 		s.blocked.Insert(key)
-		return nil, 0, errBlocked
+		return nil, 0, fmt.Errorf("%w from member %q", errBlocked, peer)
 	}
 	s.held.Insert(key)
 	return m, m.view.currentEpoch().start, nil
+}
+
+// alive reports whether m still lasts. It ends m if its deadline has passed,
+// because after the process was suspended, workers may run before timers do.
+func (s *shard) alive(m *membership) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.aliveLocked(m)
+}
+
+func (s *shard) aliveLocked(m *membership) bool {
+	if hasPassed(m.deadline) {
+		s.endLocked(m, errLeaseExpired)
+	}
+	return s.current == m
 }
 
 // hasPassed reports whether deadline has passed by either the monotonic or the
@@ -168,11 +187,10 @@ func (s *shard) endLocked(m *membership, cause error) {
 	s.resume = s.queue.Pause()
 	m.cancel(cause)
 
-	// Blocked keys are unfinished work too, and should show in the backlog.
+	// The next membership decides afresh which keys are blocked.
 	for key := range s.blocked {
-		s.enqueue(key)
+		s.unblockLocked(key)
 	}
-	clear(s.blocked)
 }
 
 // apply updates m's view, and enqueues the keys that c unblocks or moves to m.
@@ -186,7 +204,11 @@ func (s *shard) apply(m *membership, c change) {
 	before := m.view.currentEpoch()
 	m.view.apply(c)
 	after := m.view.currentEpoch()
-	s.unblockLocked(m.view)
+	for key := range s.blocked {
+		if !m.view.owns(key) || !m.view.blocked(key) {
+			s.unblockLocked(key)
+		}
+	}
 	s.mu.Unlock()
 
 	if after.start != before.start {
@@ -195,18 +217,12 @@ func (s *shard) apply(m *membership, c change) {
 	}
 }
 
-// unblockLocked enqueues the blocked keys that have been handed off, and forgets
-// those that have moved on to another member.
-func (s *shard) unblockLocked(v *view) {
-	for key := range s.blocked {
-		switch {
-		case !v.owns(key):
-			s.blocked.Delete(key)
-		case !v.blocked(key):
-			s.blocked.Delete(key)
-			s.enqueue(key)
-		}
-	}
+// unblockLocked makes a blocked key ready. Cancel ends the postponement even if
+// the worker has yet to report it.
+func (s *shard) unblockLocked(key string) {
+	s.blocked.Delete(key)
+	s.queue.Cancel(key)
+	s.enqueue(key)
 }
 
 // enqueueGained enqueues the keys that have moved to the named member. It visits

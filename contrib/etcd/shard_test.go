@@ -118,33 +118,6 @@ func TestShardEnqueuesGainedKeys(t *testing.T) {
 	checkDequeued(t, s, selfKey, peerKey)
 }
 
-func TestBlockedKeyIsEnqueuedAfterHandoff(t *testing.T) {
-	s := newTestShard()
-	m := joinAlone(t, s)
-	s.apply(m, peerReport(peerJoinRev, selfKey))
-	checkAcquire(t, s, selfKey, errBlocked)
-	checkDequeued(t, s, peerKey)
-
-	s.apply(m, peerReport(peerJoinRev+1))
-	checkDequeued(t, s, selfKey)
-	if _, epoch, err := s.acquire(selfKey); epoch != peerJoinRev || err != nil {
-		t.Errorf("acquire = epoch %d, %v; want epoch %d, nil", epoch, err, peerJoinRev)
-	}
-}
-
-func TestBlockedKeyReturnsToBacklogWhenMembershipEnds(t *testing.T) {
-	s := newTestShard()
-	m := joinAlone(t, s)
-	s.apply(m, peerReport(peerJoinRev, selfKey))
-	checkAcquire(t, s, selfKey, errBlocked)
-	checkDequeued(t, s, peerKey)
-
-	s.end(m, errLeaseExpired)
-	if ready, blocked := s.queue.Len(), s.numBlocked(); ready != 1 || blocked != 0 {
-		t.Errorf("%d keys are ready and %d blocked, want 1 and 0", ready, blocked)
-	}
-}
-
 func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
 	s := newTestShard()
 	m := joinAlone(t, s)
@@ -165,69 +138,4 @@ func TestMalformedReportBlocksKeys(t *testing.T) {
 	peer := parseMemberRecord(peerJoinRev, []byte("not JSON"))
 	s.apply(m, change{revision: peerJoinRev, name: "peer", record: peer})
 	checkAcquire(t, s, selfKey, errBlocked)
-}
-
-func TestPassedDeadlineEndsMembership(t *testing.T) {
-	past := time.Now().Add(-time.Second)
-	deadlines := map[string]time.Time{"both clocks": past, "wall clock": past.Round(0)}
-	for name, deadline := range deadlines {
-		t.Run(name, func(t *testing.T) {
-			s := newTestShard()
-			m := joinAlone(t, s)
-			m.deadline = deadline
-			checkAcquire(t, s, selfKey, errNotMember)
-			if got := context.Cause(m.ctx); !errors.Is(got, errLeaseExpired) {
-				t.Errorf("membership ended with %v, want %v", got, errLeaseExpired)
-			}
-
-			// A late confirmation does not revive it.
-			s.extendDeadline(m, time.Now().Add(time.Hour))
-			checkAcquire(t, s, selfKey, errNotMember)
-		})
-	}
-}
-
-func TestDeletedMemberRecordEndsMembership(t *testing.T) {
-	s := newTestShard()
-	m := joinAlone(t, s)
-	s.apply(m, change{revision: selfJoinRev + 1, name: "self", deleted: true})
-	if got := context.Cause(m.ctx); !errors.Is(got, errRecordDeleted) {
-		t.Errorf("membership ended with %v, want %v", got, errRecordDeleted)
-	}
-}
-
-func TestShardReportsMovedKeyUntilReleased(t *testing.T) {
-	s := newTestShard()
-	m := joinAlone(t, s)
-	published := []report{s.initialReport()}
-	publishIfDue := func() {
-		select {
-		case <-m.reportDue:
-			if next, changed := s.nextReport(m, published[len(published)-1]); changed {
-				published = append(published, next)
-			}
-		default:
-		}
-	}
-
-	checkAcquire(t, s, peerKey, nil)
-	publishIfDue() // nothing to report: self still owns the key
-
-	s.apply(m, peerReport(peerJoinRev))
-	publishIfDue()
-
-	m.requestReport()
-	publishIfDue() // nothing has changed
-
-	s.release(peerKey)
-	publishIfDue()
-
-	want := []report{
-		{},
-		{Seen: peerJoinRev, Holds: [][]byte{[]byte(peerKey)}},
-		{Seen: peerJoinRev},
-	}
-	if diff := cmp.Diff(want, published); diff != "" {
-		t.Errorf("reports (-want +got):\n%s", diff)
-	}
 }

@@ -14,23 +14,25 @@ var (
 	// has lost its membership or the task has ended.
 	ErrFenced = errors.New("etcd: task is fenced")
 
-	// ErrStale reports that Task.Object is not the current version of the
-	// object. Task.Object may have been out of date already when the task began.
+	// ErrStale reports that Task.Object is no longer the current version of the
+	// object.
 	ErrStale = errors.New("etcd: object has changed")
 )
 
 // A Task is one attempt to reconcile a key. It ends when the reconcile function
 // returns. Its methods are safe for concurrent use.
+//
+// Object and Effect are what etcd held when the task began, however far the
+// replica's watches lag.
 type Task[V any] struct {
 	// Key identifies the object and its effect, without their prefixes.
 	Key string
 
-	// Object is the replica's cached copy of the object, or the zero Object if
-	// there is none.
+	// Object is the object to reconcile, or the zero Object if there is none.
+	// Its Value is shared with Controller.Objects and must not be modified.
 	Object Object[V]
 
-	// Effect is the replica's cached copy of the effect, or the zero Object if
-	// there is none. It may lag behind a recent Commit.
+	// Effect is the object's effect, or the zero Object if there is none.
 	Effect Object[[]byte]
 
 	// Member is the name of this replica.
@@ -67,7 +69,8 @@ func (t *Task[V]) recordKey() string { return t.prefixes.Members + t.Member }
 // member, the key has not been handed off and t.Object is current. Otherwise
 // Commit writes nothing and returns an error that wraps [ErrFenced] or
 // [ErrStale]. If the task or the membership has already ended when Commit is
-// called, the error wraps ErrFenced even if ctx is canceled.
+// called, the error wraps ErrFenced even if ctx is canceled. To add conditions
+// of your own, pass a [clientv3.OpTxn].
 //
 // After any other error, such as a timeout or a cancellation during the request,
 // the transaction may have been executed or may still be on its way to etcd. The
@@ -88,14 +91,15 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 			return nil, fmt.Errorf("%w: the membership of %q has ended", ErrFenced, t.Member)
 		}
 
-		noNewReport := clientv3.Compare(clientv3.ModRevision(t.recordKey()), "=", reportRev)
+		sameObject := clientv3.Compare(clientv3.ModRevision(t.objectKey()), "=", t.Object.Revision)
+		sameRecord := clientv3.Compare(clientv3.ModRevision(t.recordKey()), "=", reportRev)
 		resp, err := t.client.Txn(ctx).
-			If(append(t.Guards(), noNewReport)...).
+			If(sameObject, sameRecord).
 			Then(ops...).
 			Else(clientv3.OpGet(t.recordKey(), clientv3.WithKeysOnly())).
 			Commit()
 		if err != nil {
-			return nil, fmt.Errorf("etcd: commit %q: %w", t.Key, err)
+			return nil, fmt.Errorf("etcd: transaction for %q: %w", t.Key, err)
 		}
 		if resp.Succeeded {
 			return resp, nil
@@ -116,15 +120,19 @@ func (t *Task[V]) Commit(ctx context.Context, ops ...clientv3.Op) (*clientv3.Txn
 	return nil, fmt.Errorf("%w: the task for %q has ended", ErrFenced, t.Key)
 }
 
-// Guards returns the conditions that the replica is still a member and that
-// t.Object is current, for use in transactions that Commit cannot express.
+// begin confirms that t.Object, which comes from a cache, is current, and reads
+// t.Effect. It fails as Commit does.
 //
-// Unlike Commit, these conditions do not detect a handoff. A transaction that
-// reaches etcd after the task has ended, for example because it timed out, can
-// overwrite the effect of the key's next owner.
-func (t *Task[V]) Guards() []clientv3.Cmp {
-	return []clientv3.Cmp{
-		clientv3.Compare(clientv3.CreateRevision(t.recordKey()), "=", t.membership.joinRev),
-		clientv3.Compare(clientv3.ModRevision(t.objectKey()), "=", t.Object.Revision),
+// Rejecting a stale task's commit would be too late, because the task may have
+// acted outside etcd by then. Nor does begin fetch a newer object: if the cache
+// never saw that object, its deletion would trigger no task.
+func (t *Task[V]) begin(ctx context.Context) error {
+	resp, err := t.Commit(ctx, clientv3.OpGet(t.EffectKey()))
+	if err != nil {
+		return err
 	}
+	if kvs := resp.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
+		t.Effect = Object[[]byte]{Key: t.Key, Value: kvs[0].Value, Revision: kvs[0].ModRevision}
+	}
+	return nil
 }

@@ -21,95 +21,62 @@ import (
 
 var prefixes = etcd.Prefixes{Objects: "/orders/", Effects: "/shipped/", Members: "/shippers/"}
 
-// A node is an etcd server. Clients and peers reach it through proxies, so it
-// keeps its addresses across a restart without having to reclaim a port.
-type node struct {
-	config  *embed.Config
-	etcd    *embed.Etcd // nil while stopped
-	clients *proxy
-	peers   *proxy
-}
-
-func newNode(t *testing.T, name string) *node {
-	urls := func(addr string) []url.URL { return []url.URL{{Scheme: "http", Host: addr}} }
-
-	n := &node{config: embed.NewConfig(), clients: newProxy(t), peers: newProxy(t)}
-	n.config.Name = name
-	n.config.Dir = t.TempDir()
-	n.config.UnsafeNoFsync = true
-	n.config.EnableGRPCGateway = false
-	n.config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
-	n.config.ListenClientUrls = urls(anyPort)
-	n.config.ListenPeerUrls = urls(anyPort)
-	n.config.AdvertiseClientUrls = urls(n.clients.addr())
-	n.config.AdvertisePeerUrls = urls(n.peers.addr())
-	return n
-}
-
-// start starts n, with its previous data if it has run before.
-func (n *node) start(t *testing.T) {
-	t.Helper()
-	server, err := embed.StartEtcd(n.config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n.etcd = server
-	n.clients.connect(server.Clients[0].Addr().String())
-	n.peers.connect(server.Peers[0].Addr().String())
-}
-
-// stop stops n. It disconnects the clients first, so to them it is a crash.
-func (n *node) stop() {
-	if n.etcd == nil {
-		return
-	}
-	n.clients.disconnect()
-	n.etcd.Server.HardStop()
-	n.peers.disconnect()
-	n.etcd.Close()
-	n.etcd = nil
-}
-
-// A cluster is an etcd cluster that runs until its test ends. Its methods retry
-// their requests, because a node may be down or without a leader.
+// A cluster is a single etcd server that runs until its test ends. Clients reach
+// it through a proxy, so it keeps its address across a restart.
 type cluster struct {
 	t      *testing.T
-	nodes  []*node
+	dir    string
+	server *embed.Etcd // nil while stopped
+	proxy  *proxy
 	client *clientv3.Client
 }
 
-func startCluster(t *testing.T, size int) *cluster {
+func startCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{t: t}
-	var peers []string
-	for i := range size {
-		n := newNode(t, fmt.Sprint("node", i))
-		c.nodes = append(c.nodes, n)
-		peers = append(peers, n.config.InitialClusterFromName(n.config.Name))
-	}
-	for _, n := range c.nodes {
-		n.config.InitialCluster = strings.Join(peers, ",")
-		n.start(t)
-		t.Cleanup(n.stop)
-	}
-	for _, n := range c.nodes {
-		receive(t, "etcd to be ready", n.etcd.Server.ReadyNotify())
-	}
+	c := &cluster{t: t, dir: t.TempDir(), proxy: newProxy(t)}
+	t.Cleanup(c.stop)
+	c.start()
 	c.client = c.newClient()
 	return c
 }
 
-// addr returns the client address of the first node.
+// start starts the server, with its previous data if it has run before.
+func (c *cluster) start() {
+	c.t.Helper()
+	config := embed.NewConfig()
+	config.Dir = c.dir
+	config.TickMs = 10
+	config.ElectionMs = 100
+	config.UnsafeNoFsync = true
+	config.EnableGRPCGateway = false
+	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
+	config.ListenClientUrls = []url.URL{{Scheme: "http", Host: anyPort}}
+	config.ListenPeerUrls = []url.URL{{Scheme: "http", Host: anyPort}}
+
+	server, err := embed.StartEtcd(config)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.server = server
+	receive(c.t, "etcd to be ready", server.Server.ReadyNotify())
+	c.proxy.connect(server.Clients[0].Addr().String())
+}
+
+// stop disconnects the clients before it stops the server, so they see a crash.
+func (c *cluster) stop() {
+	if c.server != nil {
+		c.proxy.disconnect()
+		c.server.Close()
+		c.server = nil
+	}
+}
+
 func (c *cluster) addr() string {
-	return c.nodes[0].clients.addr()
+	return c.proxy.addr()
 }
 
 func (c *cluster) newClient() *clientv3.Client {
-	var endpoints []string
-	for _, n := range c.nodes {
-		endpoints = append(endpoints, n.clients.addr())
-	}
-	return dial(c.t, endpoints...)
+	return dial(c.t, c.addr())
 }
 
 // newProxiedClient returns a client that can be disconnected on its own.
@@ -119,9 +86,9 @@ func (c *cluster) newProxiedClient() (*clientv3.Client, *proxy) {
 	return dial(c.t, p.addr()), p
 }
 
-func dial(t *testing.T, endpoints ...string) *clientv3.Client {
+func dial(t *testing.T, endpoint string) *clientv3.Client {
 	t.Helper()
-	client, err := clientv3.New(etcd.ClientConfig(endpoints...))
+	client, err := clientv3.New(etcd.ClientConfig(endpoint))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,28 +164,6 @@ func (c *cluster) compact() {
 	})
 }
 
-// history returns every change so far to the keys under prefix.
-func (c *cluster) history(prefix string) []*clientv3.Event {
-	c.t.Helper()
-	end := c.put("/end-of-history", "")
-	ctx, cancel := context.WithCancel(c.t.Context())
-	defer cancel()
-
-	var events []*clientv3.Event
-	for resp := range c.client.Watch(ctx, "/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
-		for _, event := range resp.Events {
-			if event.Kv.ModRevision == end {
-				return events
-			}
-			if strings.HasPrefix(string(event.Kv.Key), prefix) {
-				events = append(events, event)
-			}
-		}
-	}
-	c.t.Fatalf("watch ended before revision %d", end)
-	return nil
-}
-
 func objectKey(i int) string {
 	return fmt.Sprintf("key-%04d", i)
 }
@@ -240,20 +185,15 @@ func (c *cluster) writeRandomly(random *rand.Rand, n int) {
 	c.t.Helper()
 	const numObjects = 12
 	for range n {
-		c.do(randomOps(random, numObjects)...)
-	}
-}
-
-// randomOps returns puts and deletions for up to three of the first n objects.
-func randomOps(random *rand.Rand, n int) []clientv3.Op {
-	var ops []clientv3.Op
-	for _, i := range random.Perm(n)[:1+random.IntN(3)] {
-		key := prefixes.Objects + objectKey(i)
-		if random.IntN(3) == 0 {
-			ops = append(ops, clientv3.OpDelete(key))
-		} else {
-			ops = append(ops, clientv3.OpPut(key, fmt.Sprint(random.Int())))
+		var ops []clientv3.Op
+		for _, i := range random.Perm(numObjects)[:1+random.IntN(3)] {
+			key := prefixes.Objects + objectKey(i)
+			if random.IntN(3) == 0 {
+				ops = append(ops, clientv3.OpDelete(key))
+			} else {
+				ops = append(ops, clientv3.OpPut(key, fmt.Sprint(random.Int())))
+			}
 		}
+		c.do(ops...)
 	}
-	return ops
 }

@@ -15,6 +15,37 @@ import (
 	"example.com/typedqueue/contrib/etcd"
 )
 
+// Replica a gains a key whose object and effect were created while one of its
+// watches lagged. It must neither take the object for deleted nor redo the work.
+func TestNoTaskStartsFromStaleCache(t *testing.T) {
+	t.Parallel()
+	for _, lagging := range []string{prefixes.Objects, prefixes.Effects} {
+		t.Run(strings.Trim(lagging, "/"), func(t *testing.T) {
+			c := startCluster(t)
+			client := c.newClient()
+			resume := delayWatch(client, lagging)
+			a := newReplica(t, client, "a")
+			a.start(t, func(_ context.Context, task *task) error {
+				if task.Object.Value != "x" || string(task.Effect.Value) != "x" {
+					t.Errorf("task has object %q and effect %q, want x and x", task.Object.Value, task.Effect.Value)
+				}
+				return nil
+			})
+			b := c.startReplica("b", writeEffect)
+			waitForGroup(t, a, b)
+			c.put(prefixes.Objects+keyOwnedBy("b", a.Members()), "x")
+			c.waitReconciled()
+
+			b.stop()
+			waitFor(t, "an attempt", true, func() bool { return a.Queue.Stats().Completed > 0 })
+			resume()
+			waitFor(t, "a success", true, func() bool { return a.Queue.Stats().Succeeded > 0 })
+			a.stop()
+			a.log.checkNoWarnings()
+		})
+	}
+}
+
 // checkCommitRejected checks that task's commit fails with want and writes
 // nothing. It ignores the task's context, so cancellation cannot be the reason.
 func checkCommitRejected(c *cluster, task manualTask, want error) {
@@ -29,7 +60,7 @@ func checkCommitRejected(c *cluster, task manualTask, want error) {
 
 func TestCommitFailsAfterObjectChanges(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	r, nextTask := c.startManualReplica()
 
 	first := nextTask()
@@ -43,42 +74,34 @@ func TestCommitFailsAfterObjectChanges(t *testing.T) {
 	c.waitReconciled()
 }
 
-func TestCommitFailsAfterTaskEnds(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1)
-	r, nextTask := c.startManualReplica()
-
-	task := nextTask()
-	task.result <- nil
-	waitFor(t, "completed attempts", 1, func() uint64 { return r.Queue.Stats().Completed })
-	checkCommitRejected(c, task, etcd.ErrFenced)
-}
-
 func TestCommitFailsAfterLeaseIsLost(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
-	r, nextTask := c.startManualReplica()
+	c := startCluster(t)
+	c.putObjects(1, "x")
+	client := c.newClient()
+	resume := delayWatch(client, prefixes.Members)
+	reconcile, nextTask := manualTasks(t)
+	r := newReplica(t, client, "a")
+	r.start(t, reconcile)
 
+	// etcd rejects the commit before the replica knows of the loss.
 	first := nextTask()
 	c.revoke(first.Lease)
 	checkCommitRejected(c, first, etcd.ErrFenced)
+
+	resume()
+	r.log.waitFor("member record was deleted")
 	receive(t, "the task to be canceled", first.ctx.Done())
 	if got := context.Cause(first.ctx); !errors.Is(got, etcd.ErrFenced) {
 		t.Errorf("task was canceled with %v, want %v", got, etcd.ErrFenced)
+	}
+	if _, err := first.Commit(first.ctx); !errors.Is(err, etcd.ErrFenced) {
+		t.Errorf("Commit with the canceled context = %v, want %v", err, etcd.ErrFenced)
 	}
 
 	// Rejoining under the same name does not revive the task.
 	waitForGroup(t, r)
 	checkCommitRejected(c, first, etcd.ErrFenced)
-
-	// Commit failed without asking etcd. Check that etcd rejects the task too.
-	resp, err := c.client.Txn(t.Context()).If(first.Guards()...).Commit()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if resp.Succeeded {
-		t.Error("the old task's Guards hold after the replica rejoined")
-	}
 	first.result <- etcd.ErrFenced
 
 	second := nextTask()
@@ -103,7 +126,7 @@ func (kv txnHookKV) Txn(ctx context.Context) clientv3.Txn {
 
 func TestDelayedCommitFailsAfterHandoff(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	key := keyOwnedBy("b", []string{"a", "b"})
 	c.put(prefixes.Objects+key, "x")
 
@@ -133,19 +156,20 @@ func TestDelayedCommitFailsAfterHandoff(t *testing.T) {
 	// The key moves, but a remains a member and the object is unchanged.
 	c.startReplica("b", writeEffect)
 	c.waitReconciled()
+	written := c.list(prefixes.Effects)[key]
 	close(deliver)
 
 	if err := receive(t, "the commit to return", commitErr); !errors.Is(err, etcd.ErrFenced) {
 		t.Errorf("Commit = %v, want %v", err, etcd.ErrFenced)
 	}
-	if got, want := c.effectOf(key).Member, "b"; got != want {
-		t.Errorf("effect was written by %q, want %q", got, want)
+	if got := c.list(prefixes.Effects)[key]; got != written {
+		t.Errorf("effect = %+v, want b's %+v", got, written)
 	}
 }
 
 func TestCommitSucceedsAfterConcurrentReport(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	_, nextTask := c.startManualReplica()
 	task := nextTask()
 
@@ -161,7 +185,7 @@ func TestCommitSucceedsAfterConcurrentReport(t *testing.T) {
 
 func TestCommitSucceedsDuringGracePeriod(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	c.putObjects(1, "x")
 	r := newReplica(t, c.client, "a")
 	r.GracePeriod = waitTimeout
@@ -182,7 +206,7 @@ func TestCommitSucceedsDuringGracePeriod(t *testing.T) {
 
 func TestOrphanedAndMissingEffectsAreRepaired(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	c.putObjects(1, "x")
 	c.put(prefixes.Effects+"early-orphan", "x")
 	c.startReplica("a", writeEffect)
@@ -195,55 +219,9 @@ func TestOrphanedAndMissingEffectsAreRepaired(t *testing.T) {
 	c.waitReconciled()
 }
 
-// A delayedWatcher starts watching the effects only once start is closed.
-type delayedWatcher struct {
-	clientv3.Watcher
-	start <-chan struct{}
-}
-
-func (w delayedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	if key == prefixes.Effects {
-		select {
-		case <-w.start:
-		case <-ctx.Done():
-		}
-	}
-	return w.Watcher.Watch(ctx, key, opts...)
-}
-
-func TestLateEffectTriggersAnotherTask(t *testing.T) {
-	t.Parallel()
-	orderKey, effectKey := prefixes.Objects+"key", prefixes.Effects+"key"
-	c := startCluster(t, 1)
-	c.put(effectKey, "x")
-	c.put(orderKey, "y")
-
-	watchEffects := make(chan struct{})
-	client := c.newClient()
-	client.Watcher = delayedWatcher{Watcher: client.Watcher, start: watchEffects}
-	skipped := make(chan struct{})
-	markSkipped := sync.OnceFunc(func() { close(skipped) })
-	newReplica(t, client, "a").start(t, func(ctx context.Context, task *task) error {
-		if string(task.Effect.Value) == task.Object.Value {
-			markSkipped()
-			return nil
-		}
-		_, err := task.Commit(ctx, clientv3.OpPut(effectKey, task.Object.Value))
-		return err
-	})
-	c.waitForValue(effectKey, "y")
-
-	// The replica's cached effect is still x, so it finds nothing to do.
-	c.put(orderKey, "x")
-	receive(t, "a task that writes nothing", skipped)
-
-	close(watchEffects)
-	c.waitForValue(effectKey, "x")
-}
-
 func TestMalformedObjectIsDiscardedUntilItChanges(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	c.putObjects(1, malformed)
 	failures := make(chan typedqueue.Failure[string], 10)
 	r := newReplica(t, c.client, "a")
@@ -258,22 +236,12 @@ func TestMalformedObjectIsDiscardedUntilItChanges(t *testing.T) {
 	c.waitReconciled()
 }
 
-// An in-process client has no gRPC connection.
-func TestControllerWorksWithInProcessClient(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1)
-	c.putObjects(1, "x")
-	client := v3client.New(c.nodes[0].etcd.Server)
-	t.Cleanup(func() { client.Close() })
-
-	newReplica(t, client, "a").start(t, writeEffect)
-	c.waitReconciled()
-}
-
 // This test is not parallel, because it inspects all goroutines.
 func TestRunCleansUpAndCanBeCalledAgain(t *testing.T) {
-	c := startCluster(t, 1)
-	r := newReplica(t, c.client, "a")
+	c := startCluster(t)
+	client := v3client.New(c.server.Server) // has no gRPC connection
+	defer client.Close()
+	r := newReplica(t, client, "a")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 

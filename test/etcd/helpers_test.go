@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	rounds = flag.Int("etcd.rounds", 15, "number of rounds in the randomized tests")
-	seed   = flag.Uint64("etcd.seed", rand.Uint64(), "seed of the randomized tests")
+	rounds = flag.Int("etcd.rounds", 15, "number of rounds in the randomized test")
+	seed   = flag.Uint64("etcd.seed", rand.Uint64(), "seed of the randomized test")
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 	// any wait should be, even on a loaded machine.
 	waitTimeout = 2 * time.Minute
 
-	pollInterval = 50 * time.Millisecond
+	pollInterval = 20 * time.Millisecond
 )
 
 func newRandom(t *testing.T) *rand.Rand {
@@ -111,14 +111,22 @@ func (l *logRecorder) Write(p []byte) (int, error) {
 	return l.t.Output().Write(p)
 }
 
-func (l *logRecorder) contains(s string) bool {
+func (l *logRecorder) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return strings.Contains(l.text.String(), s)
+	return l.text.String()
 }
 
 // waitFor waits until s has been logged.
 func (l *logRecorder) waitFor(s string) {
 	l.t.Helper()
-	waitFor(l.t, fmt.Sprintf("log contains %q", s), true, func() bool { return l.contains(s) })
+	waitFor(l.t, fmt.Sprintf("log contains %q", s), true, func() bool { return strings.Contains(l.String(), s) })
+}
+
+// checkNoWarnings checks that only routine events have been logged.
+func (l *logRecorder) checkNoWarnings() {
+	l.t.Helper()
+	if got := strings.Count(l.String(), "level=WARN"); got != 0 {
+		l.t.Errorf("logged %d warnings, want none", got)
+	}
 }

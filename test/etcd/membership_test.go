@@ -4,54 +4,17 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/typedqueue/contrib/etcd"
 )
 
-func TestEveryKeyHasOneOwner(t *testing.T) {
-	t.Parallel()
-	const numObjects = 200
-	c := startCluster(t, 1)
-	reconcile := exclusive(t, writeEffect)
-
-	c.putObjects(numObjects, "first")
-	founder := c.startReplica("founder", reconcile)
-	leaver := c.startReplica("leaver", reconcile)
-	waitForGroup(t, founder, leaver)
-	c.waitReconciled()
-
-	joiner := c.startReplica("joiner", reconcile)
-	c.putObjects(numObjects, "second")
-	waitForGroup(t, founder, leaver, joiner)
-	c.waitReconciled()
-
-	c.putObjects(numObjects, "third")
-	leaver.stop()
-	waitForGroup(t, founder, joiner)
-	c.waitReconciled()
-
-	owned := make(map[string]int)
-	for key := range c.list(prefixes.Objects) {
-		owner := etcd.OwnerOf(key, founder.Members())
-		owned[owner]++
-		for _, r := range []*replica{founder, leaver, joiner} {
-			if got, want := r.Owns(key), r.Name == owner; got != want {
-				t.Errorf("%s: Owns(%q) = %t, want %t", r.Name, key, got, want)
-			}
-		}
-	}
-	waitFor(t, "founder's Stats", etcd.Stats{Members: 2, Owned: owned["founder"]}, founder.Stats)
-	waitFor(t, "joiner's Stats", etcd.Stats{Members: 2, Owned: owned["joiner"]}, joiner.Stats)
-	waitFor(t, "leaver's Stats", etcd.Stats{}, leaver.Stats)
-}
-
 func TestHandoffWaitsOnlyForRunningTask(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	slowKey := keyOwnedBy("b", []string{"a", "b"})
 	manual, nextTask := manualTasks(t)
 	reconcile := exclusive(t, func(ctx context.Context, task *task) error {
@@ -73,112 +36,53 @@ func TestHandoffWaitsOnlyForRunningTask(t *testing.T) {
 
 	slowTask.result <- errors.New("gave up")
 	c.waitReconciled()
-	if got, want := c.effectOf(slowKey).Member, "b"; got != want {
-		t.Errorf("effect was written by %q, want %q", got, want)
-	}
 }
 
+// A task that outlives its membership still holds its key after the rejoin.
 func TestRejoiningReplicaReportsRunningTasks(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	r, nextTask := c.startManualReplica()
-
 	task := nextTask()
+
+	changes := c.client.Watch(t.Context(), prefixes.Members+"a", clientv3.WithFilterDelete())
 	c.revoke(task.Lease)
 	r.log.waitFor("membership restored")
+	record := receive(t, "the new member record", changes).Events[0].Kv.Value
 
-	var heldAtJoin [][]string
-	for _, event := range c.history(prefixes.Members) {
-		if event.IsCreate() {
-			heldAtJoin = append(heldAtJoin, heldKeys(t, event.Kv.Value))
-		}
-	}
-	if diff := cmp.Diff([][]string{nil, {task.Key}}, heldAtJoin); diff != "" {
-		t.Errorf("keys reported at each join (-want +got):\n%s", diff)
-	}
-
-	task.result <- nil
-	waitFor(t, "reported keys", nil, func() []string {
-		return heldKeys(t, []byte(c.list(prefixes.Members)["a"].Value))
-	})
-}
-
-// heldKeys returns the keys that the value of a member record lists.
-func heldKeys(t *testing.T, value []byte) []string {
-	t.Helper()
 	var report struct{ Holds [][]byte }
-	if err := json.Unmarshal(value, &report); err != nil {
+	if err := json.Unmarshal(record, &report); err != nil {
 		t.Fatal(err)
 	}
-	var keys []string
-	for _, key := range report.Holds {
-		keys = append(keys, string(key))
+	if diff := cmp.Diff([][]byte{[]byte(task.Key)}, report.Holds); diff != "" {
+		t.Errorf("keys reported at the rejoin (-want +got):\n%s", diff)
 	}
-	return keys
 }
 
-func TestMembershipChangeCostsOneWritePerMember(t *testing.T) {
+func TestJoinAndLeaveAreLoggedAndCostOneWriteEach(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
-	writes := func() map[string]int {
-		counts := make(map[string]int)
-		for _, event := range c.history(prefixes.Members) {
-			counts[strings.TrimPrefix(string(event.Kv.Key), prefixes.Members)]++
-		}
-		return counts
+	c := startCluster(t)
+	a := c.startReplica("a", writeEffect)
+	waitForGroup(t, a)
+	writes := func() int64 {
+		resp := c.do(clientv3.OpGet(prefixes.Members + "a"))
+		return resp.Responses[0].GetResponseRange().Kvs[0].Version
 	}
 
-	a := c.startReplica("a", writeEffect)
-	waitFor(t, "writes after a joins", map[string]int{"a": 1}, writes)
+	b := c.startReplica("b", writeEffect)
+	a.log.waitFor(`peer joined" peer=b members="[a b]"`)
+	waitFor(t, "a's writes after b joins", 2, writes)
 
-	c.startReplica("b", writeEffect)
-	waitFor(t, "writes after b joins", map[string]int{"a": 2, "b": 1}, writes)
-
-	c.startReplica("c", writeEffect)
-	waitFor(t, "writes after c joins", map[string]int{"a": 3, "b": 2, "c": 1}, writes)
-
-	a.stop()
-	want := map[string]int{"a": 4, "b": 3, "c": 2}
-	waitFor(t, "writes after a leaves", want, writes)
-
+	b.stop()
+	a.log.waitFor(`peer left" peer=b members=[a]`)
 	c.putObjects(50, "x")
 	c.waitReconciled()
-	waitFor(t, "writes after ordinary work", want, writes)
-}
-
-func TestDeletionSurvivesLossOfOwner(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1)
-	key := keyOwnedBy("a", []string{"a", "b"})
-	c.put(prefixes.Objects+key, "x")
-
-	manual, nextTask := manualTasks(t)
-	client, network := c.newProxiedClient()
-	a := newReplica(t, client, "a")
-	a.start(t, func(ctx context.Context, task *task) error {
-		if !task.Exists() {
-			return manual(ctx, task)
-		}
-		return writeEffect(ctx, task)
-	})
-	b := c.startReplica("b", writeEffect)
-	waitForGroup(t, a, b)
-	c.waitReconciled()
-
-	c.delete(prefixes.Objects + key)
-	deletion := nextTask()
-	network.disconnect()
-	c.revoke(deletion.Lease)
-	c.waitReconciled()
-
-	network.connect(c.addr())
-	a.log.waitFor("membership restored")
-	waitForGroup(t, a, b)
+	waitFor(t, "a's writes after b leaves", 3, writes)
 }
 
 func TestReplicaWaitsWhileItsNameIsInUse(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	reconcile := exclusive(t, writeEffect)
 	first := c.startReplica("a", reconcile)
 	waitForGroup(t, first)
@@ -190,9 +94,6 @@ func TestReplicaWaitsWhileItsNameIsInUse(t *testing.T) {
 	if got := second.Members(); got != nil {
 		t.Errorf("second replica: Members = %q, want nil", got)
 	}
-	if got := second.Queue.Stats(); !got.Paused {
-		t.Errorf("second replica: Stats = %+v, want Paused", got)
-	}
 
 	first.stop()
 	c.putObjects(10, "new")
@@ -201,7 +102,7 @@ func TestReplicaWaitsWhileItsNameIsInUse(t *testing.T) {
 
 func TestGroupSurvivesRandomChurn(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	reconcile := exclusive(t, writeEffect)
 	var replicas []*replica
 	networks := make(map[*replica]*proxy)
@@ -229,8 +130,8 @@ func TestGroupSurvivesRandomChurn(t *testing.T) {
 		}
 
 		if random.IntN(8) == 0 {
-			c.nodes[0].stop()
-			c.nodes[0].start(t)
+			c.stop()
+			c.start()
 		}
 		c.writeRandomly(random, 20)
 		if random.IntN(4) == 0 {

@@ -2,32 +2,31 @@ package etcd_test
 
 import (
 	"context"
+	"html"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/typedqueue/contrib/debugpage"
 	"example.com/typedqueue/contrib/etcd"
 	queuemetrics "example.com/typedqueue/contrib/prometheus"
 )
 
-// TestOutageIsVisible stops etcd while a replica has a backlog, and checks what
-// an operator sees in the metrics, on the debug page and in the log.
-func TestOutageIsVisible(t *testing.T) {
+// A replica that joins just after a peer has crashed must wait for the peer's
+// lease to expire. Meanwhile, it must not look idle.
+func TestBlockedKeysAreVisible(t *testing.T) {
 	t.Parallel()
-	const (
-		numOrders     = 400
-		shippedBefore = 30
-		pausedNotice  = "1 queue is paused"
-	)
-	c := startCluster(t, 1)
-	c.putObjects(numOrders, "x")
-	r := newReplica(t, c.newClient(), "a")
-	r.TTL = shortTTL
+	c := startCluster(t)
+	c.putObjects(400, "x")
+	c.put(prefixes.Members+"crashed", "{}")
+	r := newReplica(t, c.client, "a")
 
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(queuemetrics.NewCollector("orders", &r.Queue.Queue))
@@ -35,67 +34,73 @@ func TestOutageIsVisible(t *testing.T) {
 	if err := debugpage.Watch(&page, "orders", &r.Queue.Queue); err != nil {
 		t.Fatal(err)
 	}
+	r.start(t, writeEffect)
 
-	// Ship a few orders, and then hold every worker until etcd is down.
-	stopped, markStopped := context.WithCancel(t.Context())
-	var started atomic.Int64
-	r.start(t, func(ctx context.Context, task *task) error {
-		if started.Add(1) > shippedBefore {
-			<-stopped.Done()
+	owned := 0
+	for key := range c.list(prefixes.Objects) {
+		if etcd.OwnerOf(key, []string{"a", "crashed"}) == "a" {
+			owned++
 		}
-		return writeEffect(ctx, task)
-	})
-	waitFor(t, "tasks started", shippedBefore+numWorkers, started.Load)
-	c.nodes[0].stop()
-	markStopped()
-
-	r.log.waitFor("etcd: membership lost; queue paused")
-	r.log.waitFor("no response from " + c.addr())
-	waitFor(t, "Stats during the outage", etcd.Stats{MembershipsLost: 1}, r.Stats)
-	waitForMetrics(t, registry, map[string]float64{
-		"workqueue_paused":          1,
-		"workqueue_depth":           numOrders - shippedBefore,
-		"workqueue_succeeded_total": shippedBefore,
-	})
-	if html := render(t, &page); !strings.Contains(html, pausedNotice) {
-		t.Errorf("page during the outage lacks %q:\n%s", pausedNotice, html)
+	}
+	waitFor(t, "Stats", etcd.Stats{Members: 2, Owned: owned, Blocked: owned}, r.Stats)
+	waitForMetrics(t, registry, map[string]float64{"workqueue_delayed": float64(owned)})
+	const want = `waiting for a handoff from member "crashed"`
+	if got := html.UnescapeString(render(t, &page)); !strings.Contains(got, want) {
+		t.Errorf("page lacks %q:\n%s", want, got)
 	}
 
-	c.nodes[0].start(t)
-	r.log.waitFor("etcd: membership restored; queue resumed")
+	c.delete(prefixes.Members + "crashed")
 	c.waitReconciled()
-	waitFor(t, "Stats after the outage", etcd.Stats{Members: 1, Owned: numOrders, MembershipsLost: 1}, r.Stats)
-	waitForMetrics(t, registry, map[string]float64{"workqueue_paused": 0, "workqueue_depth": 0})
-	if html := render(t, &page); strings.Contains(html, pausedNotice) {
-		t.Errorf("page after the outage still has %q:\n%s", pausedNotice, html)
-	}
+	waitForMetrics(t, registry, map[string]float64{"workqueue_delayed": 0})
+	r.stop()
+	r.log.checkNoWarnings()
 }
 
-// etcd renews every lease when it restarts, including those that have been
-// abandoned. A replica must not wait for its old one to expire.
-func TestReplicaRevokesAbandonedLease(t *testing.T) {
+func TestOutagePausesQueueAndKeepsBacklog(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	const numObjects = 100
+	c := startCluster(t)
+	c.putObjects(numObjects, "x")
 	client, network := c.newProxiedClient()
-	c.putObjects(1, "x")
-	reconcile, nextTask := manualTasks(t)
 	r := newReplica(t, client, "a")
 	r.TTL = shortTTL
-	r.start(t, reconcile)
 
-	// Keep the lease alive from here, so that only revoking it frees the name.
-	task := nextTask()
-	if _, err := c.client.KeepAlive(t.Context(), task.Lease); err != nil {
+	lease := make(chan clientv3.LeaseID, 1)
+	var first sync.Once
+	r.start(t, func(ctx context.Context, task *task) error {
+		first.Do(func() {
+			network.disconnect()
+			lease <- task.Lease
+		})
+		return writeEffect(ctx, task)
+	})
+
+	// etcd renews every lease when it restarts. Keep this one alive, so that the
+	// replica can rejoin only by revoking it.
+	if _, err := c.client.KeepAlive(t.Context(), receive(t, "a task", lease)); err != nil {
 		t.Fatal(err)
 	}
-	network.disconnect()
-	receive(t, "the task to be canceled", task.ctx.Done())
+	disconnectedAt := time.Now()
 
+	r.log.waitFor("etcd: membership lost; queue paused")
+	waitFor(t, "Stats", etcd.Stats{MembershipsLost: 1}, r.Stats)
+	waitFor(t, "backlog", numObjects, r.Queue.Len)
+	if got := r.Queue.Stats(); !got.Paused || got.Succeeded != 0 {
+		t.Errorf("queue Stats = %+v, want Paused and no successes", got)
+	}
+
+	outage := time.Since(disconnectedAt).Truncate(time.Second)
 	network.connect(c.addr())
-	waitForGroup(t, r)
+	c.waitReconciled()
+
+	r.log.waitFor("downtime=")
+	logged := regexp.MustCompile(`downtime=(\S+)`).FindStringSubmatch(r.log.String())[1]
+	if got, err := time.ParseDuration(logged); err != nil || got < outage {
+		t.Errorf("logged downtime = %s, want at least %v", logged, outage)
+	}
 }
 
-// waitForMetrics waits until the named gauges and counters have the given values.
+// waitForMetrics waits until the named gauges have the given values.
 func waitForMetrics(t *testing.T, registry prometheus.Gatherer, want map[string]float64) {
 	t.Helper()
 	retry(t, func() error {
@@ -109,7 +114,7 @@ func waitForMetrics(t *testing.T, registry prometheus.Gatherer, want map[string]
 				continue
 			}
 			for _, metric := range family.GetMetric() {
-				got[family.GetName()] += metric.GetGauge().GetValue() + metric.GetCounter().GetValue()
+				got[family.GetName()] += metric.GetGauge().GetValue()
 			}
 		}
 		return compare("metrics", want, got)

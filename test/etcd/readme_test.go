@@ -14,7 +14,7 @@ import (
 
 func TestReadmeProgramShipsOrdersAndLeavesOnSignal(t *testing.T) {
 	program := buildReadmeProgram(t)
-	c := startCluster(t, 1)
+	c := startCluster(t)
 
 	for _, sig := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
 		cmd := exec.CommandContext(t.Context(), program, "-endpoint", c.addr())

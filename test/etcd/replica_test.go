@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sync"
 	"testing"
@@ -17,7 +16,7 @@ const (
 	// longTTL keeps a lease alive even on a loaded machine. Only the tests that
 	// wait for a lease to expire use shortTTL.
 	longTTL  = time.Minute
-	shortTTL = 8 * time.Second
+	shortTTL = 4 * time.Second
 
 	numWorkers = 4
 )
@@ -27,48 +26,16 @@ type (
 	reconcileFunc = etcd.ReconcileFunc[string]
 )
 
-// A stamp identifies a task. The effects in these tests are stamps.
-type stamp struct {
-	Key      string
-	Revision int64 // of the object
-	Member   string
-	Lease    clientv3.LeaseID
-	Epoch    int64
-}
-
-func encodeStamp(task *task) string {
-	data, err := json.Marshal(stamp{
-		Key:      task.Key,
-		Revision: task.Object.Revision,
-		Member:   task.Member,
-		Lease:    task.Lease,
-		Epoch:    task.Epoch,
-	})
-	if err != nil {
-		panic(err)
-	}
-	return string(data)
-}
-
-// decodeStamp returns the zero stamp if data is not a stamp.
-func decodeStamp(data []byte) stamp {
-	var s stamp
-	if err := json.Unmarshal(data, &s); err != nil {
-		return stamp{}
-	}
-	return s
-}
-
-// writeEffect is the reconcile function of most tests.
+// writeEffect is the reconcile function of most tests. It copies the object.
 func writeEffect(ctx context.Context, task *task) error {
 	if !task.Exists() {
 		_, err := task.Commit(ctx, clientv3.OpDelete(task.EffectKey()))
 		return err
 	}
-	if decodeStamp(task.Effect.Value).Revision == task.Object.Revision {
+	if string(task.Effect.Value) == task.Object.Value {
 		return nil
 	}
-	_, err := task.Commit(ctx, clientv3.OpPut(task.EffectKey(), encodeStamp(task)))
+	_, err := task.Commit(ctx, clientv3.OpPut(task.EffectKey(), task.Object.Value))
 	return err
 }
 
@@ -76,25 +43,19 @@ func writeEffect(ctx context.Context, task *task) error {
 // the excluded objects, which must have no effect.
 func (c *cluster) waitReconciled(excluded ...string) {
 	c.t.Helper()
-	retry(c.t, func() error {
-		want := make(map[string]int64)
-		for key, obj := range c.list(prefixes.Objects) {
-			if !slices.Contains(excluded, key) {
-				want[key] = obj.Revision
-			}
-		}
-		got := make(map[string]int64)
-		for key, effect := range c.list(prefixes.Effects) {
-			got[key] = decodeStamp([]byte(effect.Value)).Revision
-		}
-		return compare("reconciled revisions", want, got)
-	})
+	want := c.list(prefixes.Objects)
+	for _, key := range excluded {
+		delete(want, key)
+	}
+	waitFor(c.t, "effects", values(want), func() map[string]string { return values(c.list(prefixes.Effects)) })
 }
 
-// effectOf returns the effect of key, or the zero stamp if there is none.
-func (c *cluster) effectOf(key string) stamp {
-	c.t.Helper()
-	return decodeStamp([]byte(c.list(prefixes.Effects)[key].Value))
+func values(objs map[string]object) map[string]string {
+	byKey := make(map[string]string)
+	for key, obj := range objs {
+		byKey[key] = obj.Value
+	}
+	return byKey
 }
 
 // keyOwnedBy returns a key that owner owns in a group of the given members. It
@@ -227,4 +188,27 @@ func exclusive(t *testing.T, reconcile reconcileFunc) reconcileFunc {
 		check(attempt{task: task, ctx: ctx})
 		return reconcile(ctx, task)
 	}
+}
+
+// delayWatch keeps client's watches of prefix from starting until resume is called.
+func delayWatch(client *clientv3.Client, prefix string) (resume func()) {
+	start := make(chan struct{})
+	client.Watcher = delayedWatcher{Watcher: client.Watcher, prefix: prefix, start: start}
+	return func() { close(start) }
+}
+
+type delayedWatcher struct {
+	clientv3.Watcher
+	prefix string
+	start  <-chan struct{}
+}
+
+func (w delayedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	if key == w.prefix {
+		select {
+		case <-w.start:
+		case <-ctx.Done():
+		}
+	}
+	return w.Watcher.Watch(ctx, key, opts...)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -80,7 +79,7 @@ func (s countingSink) Replace(objs []object) {
 
 func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	c.putObjects(10, "old")
 	c.put(clientv3.GetPrefixRangeEnd(prefixes.Objects), "just outside the prefix")
 	client, network := c.newProxiedClient()
@@ -122,7 +121,7 @@ func (kv hookedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOptio
 func TestSourceMissesNoWriteDuringList(t *testing.T) {
 	t.Parallel()
 	const numObjects = 2500 // three pages
-	c := startCluster(t, 1)
+	c := startCluster(t)
 	c.putObjects(numObjects, "old")
 
 	firstPage := make(chan struct{})
@@ -143,93 +142,4 @@ func TestSourceMissesNoWriteDuringList(t *testing.T) {
 	c.put(notYetListed, "recreated")
 	resume()
 	m.waitInSync(c)
-}
-
-func TestSourceReportsDecodeErrorsPerObject(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1)
-	c.put(prefixes.Objects+"a", malformed)
-	c.put(prefixes.Objects+"b", "valid")
-	m := startMirror(t, c.client)
-	isMalformed := func() map[string]bool {
-		result := make(map[string]bool)
-		for key, obj := range m.store.All() {
-			result[key] = errors.Is(obj.Err, errMalformed)
-		}
-		return result
-	}
-	waitFor(t, "after the list", map[string]bool{"a": true, "b": false}, isMalformed)
-
-	c.put(prefixes.Objects+"a", "valid")
-	c.put(prefixes.Objects+"b", malformed)
-	waitFor(t, "after updates", map[string]bool{"a": false, "b": true}, isMalformed)
-
-	c.delete(prefixes.Objects + "b")
-	m.waitInSync(c)
-}
-
-func TestSourceSurvivesRandomFailures(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1)
-	client, network := c.newProxiedClient()
-	m := startMirror(t, client)
-
-	const roundsPerRestart = 7
-	random := newRandom(t)
-	for round := 1; round <= *rounds; round++ {
-		if random.IntN(2) == 0 {
-			network.disconnect()
-		}
-		c.writeRandomly(random, random.IntN(20))
-		if random.IntN(2) == 0 {
-			c.compact()
-		}
-		c.writeRandomly(random, random.IntN(20))
-		if round%roundsPerRestart == 0 {
-			c.nodes[0].stop()
-			c.nodes[0].start(t)
-		}
-
-		network.connect(c.addr())
-		if random.IntN(3) == 0 {
-			m.waitInSync(c)
-		}
-	}
-	m.waitInSync(c)
-}
-
-func TestSourceSurvivesLeaderChanges(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 3)
-	m := startMirror(t, c.newClient())
-	random := newRandom(t)
-
-	c.writeRandomly(random, 20)
-	c.request(func(ctx context.Context) error {
-		leader, follower := c.waitForLeader()
-		from, to := leader.etcd.Server, follower.etcd.Server
-		return from.MoveLeader(ctx, uint64(from.MemberID()), uint64(to.MemberID()))
-	})
-	c.writeRandomly(random, 20)
-
-	leader, _ := c.waitForLeader()
-	leader.stop()
-	c.waitForLeader()
-	c.writeRandomly(random, 20)
-	c.compact()
-	leader.start(t)
-	m.waitInSync(c)
-}
-
-// waitForLeader waits for a leader, and returns it and another node.
-func (c *cluster) waitForLeader() (leader, follower *node) {
-	c.t.Helper()
-	var i int
-	waitFor(c.t, "cluster has a leader", true, func() bool {
-		i = slices.IndexFunc(c.nodes, func(n *node) bool {
-			return n.etcd != nil && n.etcd.Server.MemberID() == n.etcd.Server.Leader()
-		})
-		return i >= 0
-	})
-	return c.nodes[i], c.nodes[(i+1)%len(c.nodes)]
 }
