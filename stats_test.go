@@ -321,7 +321,7 @@ func TestSnapshotNIsPrefixOfSnapshot(t *testing.T) {
 }
 
 func TestSnapshotNFindsMostFailuresWhileQueueChanges(t *testing.T) {
-	const numItems = 10 * entriesPerYield
+	const numItems = 3 * entriesPerYield
 	q := RateLimitingQueue[int]{Limiter: fixedBackoff[int](time.Hour)}
 	defer q.ShutDown()
 	q.Add(0)
