@@ -41,6 +41,10 @@ type Page struct {
 	// Title is the heading of the page. If empty, "Queues" is used.
 	Title string
 
+	// Status, if non-nil, is called for each request. It returns a line to show
+	// below the heading, such as the members of a cluster.
+	Status func() string
+
 	// StuckAfter is how long an attempt may run before its item is reported as
 	// stuck. Zero or less means one minute.
 	StuckAfter time.Duration

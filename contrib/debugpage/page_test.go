@@ -149,3 +149,11 @@ func firstCodeBlock(t *testing.T, language string) string {
 	block, _, _ := strings.Cut(rest, "```")
 	return block
 }
+
+func TestPageShowsCurrentStatus(t *testing.T) {
+	var status string
+	p := &debugpage.Page{Status: func() string { return status }}
+	for _, status = range []string{"Members: a", "Members: a, b"} {
+		checkShows(t, get(t, p, ""), status)
+	}
+}

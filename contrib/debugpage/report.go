@@ -12,6 +12,7 @@ import (
 // A report is the data behind a response, in either HTML or JSON.
 type report struct {
 	Title      string         `json:"title"`
+	Status     string         `json:"status,omitempty"`
 	At         time.Time      `json:"at"`
 	StuckAfter duration       `json:"stuckAfterSeconds"`
 	Queues     []*queueReport `json:"queues"` // most urgent first
@@ -80,6 +81,9 @@ func (p *Page) buildReport(params requestParams) *report {
 		StuckAfter: duration(p.stuckAfter()),
 		Queues:     []*queueReport{},
 		Params:     params,
+	}
+	if p.Status != nil {
+		r.Status = p.Status()
 	}
 	for _, o := range p.observe() {
 		// A form cannot submit every byte, so it sends the name as displayed.
