@@ -29,42 +29,6 @@ type RateLimiter[T comparable] interface {
 	NumRequeues(item T) int
 }
 
-// The nominal backoff of a queue that has no Limiter.
-const (
-	defaultBaseBackoff = time.Second
-	defaultMaxBackoff  = time.Minute
-)
-
-const maxDuration time.Duration = math.MaxInt64
-
-// backoff returns the delay after a failure of item. If limiter is nil, it uses
-// the number of consecutive failures and jitter, a random number in [0, 1), to
-// compute "equal jitter" (Marc Brooker, Exponential Backoff and Jitter, 2015).
-func backoff[T comparable](limiter RateLimiter[T], item T, failures int, jitter float64) time.Duration {
-	if limiter != nil {
-		return limiter.When(item)
-	}
-	nominal := exponentialDelay(defaultBaseBackoff, defaultMaxBackoff, failures)
-	return nominal - time.Duration(jitter*float64(nominal/2))
-}
-
-// forget calls limiter.Forget unless limiter is nil.
-func forget[T comparable](limiter RateLimiter[T], item T) {
-	if limiter != nil {
-		limiter.Forget(item)
-	}
-}
-
-// exponentialDelay returns base for the first failure, and doubles it for each
-// further one up to limit.
-func exponentialDelay(base, limit time.Duration, failures int) time.Duration {
-	doublings := failures - 1
-	if base > limit>>doublings { // shifting base instead could overflow
-		return limit
-	}
-	return base << doublings
-}
-
 // The parameters of client-go's default limiter.
 const (
 	controllerBaseDelay = 5 * time.Millisecond
@@ -288,6 +252,42 @@ func addJitter(d time.Duration, factor float64) time.Duration {
 		return maxDuration
 	}
 	return d + time.Duration(extra)
+}
+
+// The nominal backoff of a queue that has no Limiter.
+const (
+	defaultBaseBackoff = time.Second
+	defaultMaxBackoff  = time.Minute
+)
+
+const maxDuration time.Duration = math.MaxInt64
+
+// backoff returns the delay after a failure of item. If limiter is nil, it uses
+// the number of consecutive failures and jitter, a random number in [0, 1), to
+// compute "equal jitter" (Marc Brooker, Exponential Backoff and Jitter, 2015).
+func backoff[T comparable](limiter RateLimiter[T], item T, failures int, jitter float64) time.Duration {
+	if limiter != nil {
+		return limiter.When(item)
+	}
+	nominal := exponentialDelay(defaultBaseBackoff, defaultMaxBackoff, failures)
+	return nominal - time.Duration(jitter*float64(nominal/2))
+}
+
+// forget calls limiter.Forget unless limiter is nil.
+func forget[T comparable](limiter RateLimiter[T], item T) {
+	if limiter != nil {
+		limiter.Forget(item)
+	}
+}
+
+// exponentialDelay returns base for the first failure, and doubles it for each
+// further one up to limit.
+func exponentialDelay(base, limit time.Duration, failures int) time.Duration {
+	doublings := failures - 1
+	if base > limit>>doublings { // shifting base instead could overflow
+		return limit
+	}
+	return base << doublings
 }
 
 func checkDelay(d time.Duration) {

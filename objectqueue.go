@@ -59,13 +59,83 @@ type objectEntry[K comparable, P any] struct {
 	superseded bool // the key was replaced, so current is not to be retried
 }
 
-// takePending removes and returns e's pending payload.
-func (e *objectEntry[K, P]) takePending() P {
-	var zero P
-	payload := e.pending
-	e.pending = zero
-	e.dirty = false
-	return payload
+// Len returns the number of pending keys, including those that are in backoff
+// or were written again during an attempt. In contrast, [Queue.Len] counts only
+// ready items.
+func (q *objectQueue[K, P]) Len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	n := q.ready.len + q.delayed.Len()
+	for e := range q.processing.all() {
+		if e.dirty {
+			n++
+		}
+	}
+	return n
+}
+
+// Keys returns the pending keys: first the ready ones in order of delivery,
+// then the rest.
+func (q *objectQueue[K, P]) Keys() []K {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	var keys []K
+	for _, e := range q.dirtyEntriesLocked() {
+		keys = append(keys, e.key)
+	}
+	return keys
+}
+
+// Stats returns the queue's gauges and counters. Scheduled, Paused,
+// UnmatchedDones and the durations do not apply and are zero.
+func (q *objectQueue[K, P]) Stats() Stats {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	s := q.stats
+	s.Ready = q.ready.len
+	s.Processing = q.processing.len
+	s.Delayed = q.delayed.Len()
+	return s
+}
+
+// ShutDown makes the queue ignore further writes. Each ignored object counts in
+// Stats.Rejected. Pop still delivers everything that is pending, and then
+// returns [ErrShutDown]. Unlike [Queue.ShutDown], that includes retries.
+// ShutDown does not block and may be called more than once.
+func (q *objectQueue[K, P]) ShutDown() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.shutDown = true
+	q.getters.broadcast()
+}
+
+// ShuttingDown reports whether ShutDown has been called.
+func (q *objectQueue[K, P]) ShuttingDown() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.shutDown
+}
+
+// HasSynced reports whether the initial list has been processed. If the first
+// write is a Replace, that is when each key it enqueued has succeeded, been
+// discarded or been deleted from a FIFO. If any other write changes the queue
+// first, there is no initial list and HasSynced is true from then on.
+func (q *objectQueue[K, P]) HasSynced() bool {
+	select {
+	case <-q.initial.synced:
+		return true
+	default:
+		return false
+	}
+}
+
+// Synced returns a channel that is closed when HasSynced becomes true.
+func (q *objectQueue[K, P]) Synced() <-chan struct{} {
+	return q.initial.synced
 }
 
 func (q *objectQueue[K, P]) init() {
@@ -129,6 +199,15 @@ func (q *objectQueue[K, P]) pendingLocked(key K) (payload P, ok bool) {
 	return payload, false
 }
 
+// takePending removes and returns e's pending payload.
+func (e *objectEntry[K, P]) takePending() P {
+	var zero P
+	payload := e.pending
+	e.pending = zero
+	e.dirty = false
+	return payload
+}
+
 func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -183,33 +262,6 @@ func (q *objectQueue[K, P]) popLoop(
 	}
 }
 
-// runAttempt calls process for e, completes the attempt and returns its error.
-func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, limiter RateLimiter[K], process popFunc[K, P]) error {
-	r := result{kind: resultFailure} // in case process panics
-	defer func() { q.completeAttempt(e, initial, &r, limiter) }()
-
-	// Neither e.key nor e.current changes during the attempt.
-	payload := e.current
-	if q.clonePayload != nil {
-		payload = q.clonePayload(payload)
-	}
-	err := process(e.key, payload, initial)
-	if err == nil {
-		r.kind = resultSuccess
-		return nil
-	}
-
-	r = classify(err)
-	if r.requeue {
-		// A success consumes the payload, so there would be nothing to requeue.
-		r.kind = max(r.kind, resultFailure)
-	}
-	if r.kind == resultSuccess {
-		return nil
-	}
-	return r.maskedErr()
-}
-
 // startAttempt waits for a ready key and marks it as processing. It also
 // reports whether the key is part of the initial list.
 func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K, P], initial bool, err error) {
@@ -241,6 +293,33 @@ func (q *objectQueue[K, P]) startAttempt(ctx context.Context) (e *objectEntry[K,
 		q.getters.broadcast()
 	}
 	return e, e.initial, nil
+}
+
+// runAttempt calls process for e, completes the attempt and returns its error.
+func (q *objectQueue[K, P]) runAttempt(e *objectEntry[K, P], initial bool, limiter RateLimiter[K], process popFunc[K, P]) error {
+	r := result{kind: resultFailure} // in case process panics
+	defer func() { q.completeAttempt(e, initial, &r, limiter) }()
+
+	// Neither e.key nor e.current changes during the attempt.
+	payload := e.current
+	if q.clonePayload != nil {
+		payload = q.clonePayload(payload)
+	}
+	err := process(e.key, payload, initial)
+	if err == nil {
+		r.kind = resultSuccess
+		return nil
+	}
+
+	r = classify(err)
+	if r.requeue {
+		// A success consumes the payload, so there would be nothing to requeue.
+		r.kind = max(r.kind, resultFailure)
+	}
+	if r.kind == resultSuccess {
+		return nil
+	}
+	return r.maskedErr()
 }
 
 // exhaustedLocked reports whether Pop should report shutdown.
@@ -365,35 +444,6 @@ func (q *objectQueue[K, P]) waitIdle(ctx context.Context) bool {
 	return q.idleWaiters.waitUntil(ctx, &q.mu, func() bool { return q.entries.len() == 0 })
 }
 
-// Len returns the number of pending keys, including those that are in backoff
-// or were written again during an attempt. In contrast, [Queue.Len] counts only
-// ready items.
-func (q *objectQueue[K, P]) Len() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	n := q.ready.len + q.delayed.Len()
-	for e := range q.processing.all() {
-		if e.dirty {
-			n++
-		}
-	}
-	return n
-}
-
-// Keys returns the pending keys: first the ready ones in order of delivery,
-// then the rest.
-func (q *objectQueue[K, P]) Keys() []K {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	var keys []K
-	for _, e := range q.dirtyEntriesLocked() {
-		keys = append(keys, e.key)
-	}
-	return keys
-}
-
 func (q *objectQueue[K, P]) dirtyEntriesLocked() []*objectEntry[K, P] {
 	entries := slices.Collect(q.ready.all())
 	for e := range q.delayed.All() {
@@ -405,56 +455,6 @@ func (q *objectQueue[K, P]) dirtyEntriesLocked() []*objectEntry[K, P] {
 		}
 	}
 	return entries
-}
-
-// Stats returns the queue's gauges and counters. Scheduled, Paused,
-// UnmatchedDones and the durations do not apply and are zero.
-func (q *objectQueue[K, P]) Stats() Stats {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	s := q.stats
-	s.Ready = q.ready.len
-	s.Processing = q.processing.len
-	s.Delayed = q.delayed.Len()
-	return s
-}
-
-// ShutDown makes the queue ignore further writes. Each ignored object counts in
-// Stats.Rejected. Pop still delivers everything that is pending, and then
-// returns [ErrShutDown]. Unlike [Queue.ShutDown], that includes retries.
-// ShutDown does not block and may be called more than once.
-func (q *objectQueue[K, P]) ShutDown() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	q.shutDown = true
-	q.getters.broadcast()
-}
-
-// ShuttingDown reports whether ShutDown has been called.
-func (q *objectQueue[K, P]) ShuttingDown() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.shutDown
-}
-
-// HasSynced reports whether the initial list has been processed. If the first
-// write is a Replace, that is when each key it enqueued has succeeded, been
-// discarded or been deleted from a FIFO. If any other write changes the queue
-// first, there is no initial list and HasSynced is true from then on.
-func (q *objectQueue[K, P]) HasSynced() bool {
-	select {
-	case <-q.initial.synced:
-		return true
-	default:
-		return false
-	}
-}
-
-// Synced returns a channel that is closed when HasSynced becomes true.
-func (q *objectQueue[K, P]) Synced() <-chan struct{} {
-	return q.initial.synced
 }
 
 // An initialList counts the keys that HasSynced is waiting for.

@@ -1,6 +1,9 @@
 package typedqueue
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // A readyQueue holds a Queue's ready entries and decides the order in which
 // they are delivered. It is a [priorityQueue] of entries or, if the Queue has a
@@ -136,4 +139,159 @@ func (r *readyQueue[T]) levels() []level[*entry[T]] {
 		levels = append(levels, g.ready.levels...)
 	}
 	return slices.DeleteFunc(levels, func(l level[*entry[T]]) bool { return l.elements.len == 0 })
+}
+
+// A priorityQueue orders elements by priority, and first in, first out within a
+// priority. To prevent starvation, one pop in every starvationInterval returns
+// the oldest element instead.
+//
+// It keeps a list per priority, so its cost depends on the number of distinct
+// priorities rather than on the number of elements. The zero value is empty.
+type priorityQueue[E ranked[E]] struct {
+	// levels is in ascending order of priority. No level is empty, except that
+	// an empty queue keeps its last one, which the next push is likely to need.
+	levels []level[E]
+
+	len     int
+	lastSeq uint64
+	pops    uint64
+
+	// moved orders by seq the elements whose priority has changed. Only these
+	// can be older than an element ahead of them in their level. It is nil
+	// until first needed.
+	moved *Heap[E, uint64]
+}
+
+// starvationInterval is how often a priorityQueue ignores priorities. Giving
+// one pop in 16 to the oldest element keeps low priorities moving, and costs
+// urgent work only about 6% of the throughput.
+const starvationInterval = 16
+
+// A level holds the elements of one priority.
+type level[E ranked[E]] struct {
+	priority int
+	elements list[E]
+}
+
+// ranked is satisfied by a pointer to a struct that embeds [rank].
+type ranked[E any] interface {
+	linked[E]
+	ranking() *rank[E]
+}
+
+// rank holds an element's position in a [priorityQueue].
+type rank[E any] struct {
+	links[E]
+	priority int
+	seq      uint64 // order of arrival
+}
+
+func (r *rank[E]) ranking() *rank[E] { return r }
+
+// push adds e behind the other elements of its priority.
+func (p *priorityQueue[E]) push(e E) {
+	r := e.ranking()
+	p.lastSeq++
+	r.seq = p.lastSeq
+
+	// Most queues use a single priority, so try the top level first.
+	i := len(p.levels) - 1
+	if i < 0 || p.levels[i].priority != r.priority {
+		i = p.ensureLevel(r.priority)
+	}
+	p.levels[i].elements.pushBack(e)
+	p.len++
+}
+
+// pop removes and returns the next element. The queue must not be empty.
+func (p *priorityQueue[E]) pop() E {
+	p.pops++
+	if p.pops%starvationInterval == 0 {
+		e := p.oldest()
+		p.remove(e)
+		return e
+	}
+
+	top := len(p.levels) - 1
+	e := p.levels[top].elements.front
+	p.removeFromLevel(top, e)
+	return e
+}
+
+// remove removes e, which must be in p.
+func (p *priorityQueue[E]) remove(e E) {
+	i, _ := p.search(e.ranking().priority)
+	p.removeFromLevel(i, e)
+}
+
+// setPriority moves e, which must be in p, behind the other elements of the
+// given priority. It keeps its age, and thus its protection from starvation.
+func (p *priorityQueue[E]) setPriority(e E, priority int) {
+	r := e.ranking()
+	if r.priority == priority {
+		return
+	}
+	seq := r.seq
+	p.remove(e)
+	r.priority = priority
+	p.push(e)
+	r.seq = seq
+
+	if p.moved == nil {
+		p.moved = NewHeap[E](cmp.Compare[uint64])
+	}
+	p.moved.Set(e, r.seq)
+}
+
+// top returns the level with the highest priority. The queue must not be empty.
+func (p *priorityQueue[E]) top() *level[E] {
+	return &p.levels[len(p.levels)-1]
+}
+
+// oldest returns the element that arrived first. The queue must not be empty.
+func (p *priorityQueue[E]) oldest() E {
+	oldest := p.top().elements.front
+	for _, l := range p.levels {
+		if e := l.elements.front; e.ranking().seq < oldest.ranking().seq {
+			oldest = e
+		}
+	}
+	if p.moved != nil {
+		if e, seq, ok := p.moved.Peek(); ok && seq < oldest.ranking().seq {
+			oldest = e
+		}
+	}
+	return oldest
+}
+
+// ensureLevel returns the index of the level for priority, creating the level
+// if necessary.
+func (p *priorityQueue[E]) ensureLevel(priority int) int {
+	if p.len == 0 {
+		p.levels = p.levels[:0] // drop the empty level, if any
+	}
+	i, found := p.search(priority)
+	if !found {
+		p.levels = slices.Insert(p.levels, i, level[E]{priority: priority})
+	}
+	return i
+}
+
+// removeFromLevel removes e, which must be in the level at index i.
+func (p *priorityQueue[E]) removeFromLevel(i int, e E) {
+	p.levels[i].elements.remove(e)
+	p.len--
+	if p.levels[i].elements.len == 0 && p.len > 0 {
+		p.levels = shrinkSlice(slices.Delete(p.levels, i, i+1))
+	}
+	if p.moved != nil {
+		p.moved.Delete(e)
+	}
+}
+
+// search returns the index at which the level for priority is or belongs.
+func (p *priorityQueue[E]) search(priority int) (i int, found bool) {
+	return slices.BinarySearchFunc(p.levels, priority, func(l level[E], priority int) int {
+		return cmp.Compare(l.priority, priority)
+	})
 }

@@ -149,6 +149,24 @@ func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) (panicErr erro
 	return nil
 }
 
+// report logs the completed attempts and passes them to the callbacks.
+func (w *worker[T]) report(completed []attempt[T]) {
+	w.logCompleted(completed)
+	for i := range completed {
+		a := &completed[i]
+		if w.config.Queue.OnDone != nil {
+			w.config.Queue.OnDone(a.item, a.worked)
+		}
+		if a.succeeded() {
+			continue
+		}
+		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
+		if failed && w.config.OnFailure != nil {
+			w.config.OnFailure(a.failure())
+		}
+	}
+}
+
 // itemsOf returns the items of batch in a new slice.
 func itemsOf[T comparable](batch []attempt[T]) []T {
 	items := make([]T, len(batch))
