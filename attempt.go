@@ -1,211 +1,19 @@
 package typedqueue
 
 import (
-	"context"
+	"cmp"
+	"slices"
 	"time"
 )
 
-// This file is the queue's side of its boundary with Runner. A Runner never
-// touches the queue's mutex or entries: each of its workers has a consumer, and
-// the run as a whole ends through awaitEndOfRun.
-
-// A consumer is one worker's handle on a queue. Starting an attempt corresponds
-// to Get, and completing it to Forget or AddRateLimited followed by Done.
-// It must be used by one goroutine only.
-type consumer[T comparable] struct {
-	queue       *RateLimitingQueue[T]
-	batchSize   int
-	maxAttempts int
-
-	// ctx is done when no more attempts may start. The consumer does not watch
-	// it while waiting, which would be costly. Instead, the run passes the same
-	// context to awaitEndOfRun, which wakes all consumers when it is done.
-	ctx context.Context
-
-	// waiter is the consumer's place in the queue's list of getters.
-	waiter waiter
-
-	// discards, if non-nil, is shared by all consumers of a run. They update it
-	// with the queue locked, so that it reflects the order of completion.
-	discards *discardLog[T]
-
-	// slowAfter is when the current batch becomes slow. It is zero until the
-	// run's watchdog has seen the batch, and never once it has reported it.
-	slowAfter instant
-	watchdog  *watchdog[T]
-
-	// The consumer lends these slices to its worker and then reuses them.
-	batch    []attempt[T] // started but not completed
-	toReport []attempt[T] // completed but not reported
-}
-
-// newConsumer returns a consumer for one worker of p. It must be called before
-// p's watchdog runs.
-func newConsumer[T comparable](p *pool[T]) *consumer[T] {
-	c := &consumer[T]{
-		queue:       p.config.Queue,
-		batchSize:   p.config.BatchSize,
-		maxAttempts: p.config.MaxAttempts,
-		ctx:         p.dequeueCtx,
-		discards:    p.discards,
-		watchdog:    p.watchdog,
-	}
-	c.waiter.cond.L = &c.queue.mu
-	p.watchdog.consumers = append(p.watchdog.consumers, c)
-	return c
-}
-
-// next completes the current batch, if any, and blocks until the worker has
-// something to do: attempts to report, or else a new batch to process. It
-// returns neither if c.ctx is done or the queue has nothing more to deliver.
-//
-// It combines the four methods below in one critical section, so that a worker
-// locks the queue once per call, and once more if there is a report.
-func (c *consumer[T]) next() (toReport, batch []attempt[T]) {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-
-	toReport = c.completeLocked()
-	if len(toReport) == 0 && c.waitReadyLocked() {
-		batch = c.startLocked()
-	}
-	return toReport, batch
-}
-
-// waitReady waits for a ready item without taking it, and reports whether there
-// is one.
-func (c *consumer[T]) waitReady() bool {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-
-	ready := c.waitReadyLocked()
-	c.queue.wakeGetterLocked() // pass on the signal that woke us
-	return ready
-}
-
-// tryStart starts and returns a batch of attempts, which is empty if no item is
-// ready. The worker must record their results and call complete.
-func (c *consumer[T]) tryStart() (batch []attempt[T]) {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-
-	if c.ctx.Err() != nil {
-		return nil
-	}
-	return c.startLocked()
-}
-
-// complete completes the current batch according to its results. It returns the
-// attempts that have to be logged or passed to a callback. If there are any,
-// the worker must do that and then call endReport.
-func (c *consumer[T]) complete() (toReport []attempt[T]) {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-	return c.completeLocked()
-}
-
-// endReport records that the attempts returned by complete have been reported.
-func (c *consumer[T]) endReport() {
-	c.queue.mu.Lock()
-	defer c.queue.mu.Unlock()
-	c.endReportLocked()
-}
-
-func (c *consumer[T]) endReportLocked() {
-	c.queue.unreported -= len(c.toReport)
-	c.queue.wakeIfIdleOrExhaustedLocked()
-	c.toReport = resetSlice(c.toReport)
-}
-
-// waitReadyLocked implements waitReady. It releases the mutex while it waits.
-func (c *consumer[T]) waitReadyLocked() bool {
-	q := c.queue
-	for c.ctx.Err() == nil && !q.exhaustedLocked() {
-		if q.canGetLocked() {
-			return true
-		}
-		q.getters.add(&c.waiter)
-		c.waiter.cond.Wait() // see consumer.ctx
-	}
-	return false
-}
-
-// startLocked starts an attempt on each ready item, up to the batch size.
-func (c *consumer[T]) startLocked() []attempt[T] {
-	for len(c.batch) < c.batchSize && c.queue.canGetLocked() {
-		e, waited := c.queue.getLocked()
-		e.runnerOwned = true
-		c.batch = append(c.batch, attempt[T]{item: e.item, entry: e, waited: waited})
-	}
-	c.slowAfter = 0
-	c.watchdog.armLocked()
-	return c.batch
-}
-
-// completeLocked implements complete. For each attempt it decides on an action,
-// applies that action, and then does what Done would do.
-func (c *consumer[T]) completeLocked() []attempt[T] {
-	if len(c.batch) == 0 {
-		c.endReportLocked() // the worker has come back from reporting
-		return nil
-	}
-
-	q := c.queue
-	for i := range c.batch {
-		a := &c.batch[i]
-		if a.entry == nil {
-			// If the Limiter calls Goexit, handleGoexit runs this loop again.
-			// Skip the attempts that were completed the first time.
-			continue
-		}
-
-		switch {
-		case a.entry.canceled:
-			// The decision remains actionIgnore.
-		case a.succeeded():
-			q.succeedLocked(a)
-		default:
-			a.decision = decide(&a.result, a.entry.history(), c.maxAttempts)
-			a.retryIn = q.applyLocked(a)
-		}
-		if c.discards != nil && !a.entry.canceled {
-			c.discards.update(a)
-		}
-		a.worked = q.doneLocked(a.entry)
-		a.entry = nil
-
-		if !a.succeeded() || q.OnDone != nil {
-			c.toReport = append(c.toReport, *a)
-			q.unreported++
-		}
-	}
-	c.batch = resetSlice(c.batch)
-	return c.toReport
-}
-
-// awaitEndOfRun blocks until a run has nothing left to wait for or ctx is
-// done. It then calls stop, which must cancel ctx, and wakes the waiting workers.
-// It reports whether the queue was open and idle at that point.
-//
-// stop is called with the queue locked, so that no worker takes an item that is
-// added after the queue became idle.
-func (q *Queue[T]) awaitEndOfRun(ctx context.Context, untilIdle bool, stop func()) (idle bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	if !untilIdle {
-		q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
-	}
-	q.idleWaiters.waitUntil(ctx, &q.mu, q.runMayEndLocked)
-	stop()
-	q.getters.broadcast()
-	return q.phase == phaseOpen && q.idleLocked()
-}
+// This file defines what the result of an attempt does to its item. The pure
+// function decide, which the FIFOs use too, chooses an action, and applyLocked
+// carries it out.
 
 // An attempt is one delivery of an item to a Runner's worker.
 type attempt[T comparable] struct {
 	item   T
-	entry  *entry[T]     // nil once the attempt is completed
+	entry  *entry[T]     // guarded by the queue's mutex
 	waited time.Duration // for Queue.OnGet
 	worked time.Duration // for Queue.OnDone
 
@@ -215,15 +23,16 @@ type attempt[T comparable] struct {
 
 // An outcome says how an attempt ended, and what the queue did about it.
 type outcome struct {
-	// Set by the worker. Items that fail together have the same endedAt and
+	// Set by the worker. Items that fail in one call have the same endedAt and
 	// jitter, so with the default backoff they are also retried together.
 	result    result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned
+	suspects  int  // size of the batch, if it had an ordinary failure as a whole
 	endedAt   instant
 	jitter    float64 // in [0, 1)
 
-	// Set by the queue on completion.
+	// Set when the attempt is settled.
 	decision decision
 	retryIn  time.Duration // for Failure.RetryIn
 }
@@ -233,7 +42,12 @@ func (a *attempt[T]) succeeded() bool {
 	return a.outcome == nil || a.result.kind == resultSuccess
 }
 
-// failure describes a completed attempt that has failed.
+// failed reports whether a settled attempt counted as a failure.
+func (a *attempt[T]) failed() bool {
+	return !a.succeeded() && (a.decision.action == actionRetry || a.decision.action == actionDiscard)
+}
+
+// failure describes a settled attempt that has failed.
 func (a *attempt[T]) failure() Failure[T] {
 	return Failure[T]{
 		Item:      a.item,
@@ -244,18 +58,113 @@ func (a *attempt[T]) failure() Failure[T] {
 	}
 }
 
-// succeedLocked records the success of an attempt that is still in flight.
-func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
-	q.stats.Succeeded++
-	q.setHistoryLocked(a.entry, history{})
-	forget(q.Limiter, a.item)
-	if a.outcome != nil && a.result.requeue {
-		q.requeueAfterLocked(a)
+// itemsOf returns the items of batch in a new slice.
+func itemsOf[T comparable](batch []attempt[T]) []T {
+	items := make([]T, len(batch))
+	for i := range items {
+		items[i] = batch[i].item
+	}
+	return items
+}
+
+// markInterrupted makes the items of batch return to the queue without a failure.
+func markInterrupted[T comparable](batch []attempt[T]) {
+	for i := range batch {
+		batch[i].outcome = &outcome{result: result{kind: resultInterrupted}}
 	}
 }
 
-// applyLocked carries out the decision for any other attempt in flight. It
-// returns the time until the item is retried, or zero if it will not be.
+// settleLocked acts on the result of an attempt that is still in flight.
+func (q *RateLimitingQueue[T]) settleLocked(a *attempt[T], maxAttempts int) {
+	if a.succeeded() {
+		q.stats.Succeeded++
+		q.setHistoryLocked(a.entry, history{})
+		forget(q.Limiter, a.item)
+		if a.outcome != nil && a.result.requeue {
+			q.requeueAfterLocked(a)
+		}
+		return
+	}
+
+	limit := maxAttempts
+	if a.suspects > 1 && maxAttempts > 1 {
+		limit = noMaxAttempts // another item may be to blame
+	}
+	a.decision = decide(&a.result, a.entry.history(), limit)
+	a.retryIn = q.applyLocked(a)
+	if a.decision.action == actionRetry {
+		a.entry.ensureExtra().batchLimit = bisect(a.suspects, a.decision.streak, maxAttempts)
+	}
+}
+
+// noMaxAttempts is the value of maxAttempts that means no limit.
+const noMaxAttempts = 0
+
+// decide returns the decision for an unsuccessful attempt with result r on an
+// item with history h.
+func decide(r *result, h history, maxAttempts int) decision {
+	switch r.kind {
+	case resultInterrupted:
+		return decision{action: actionRestore, history: h}
+	case resultPostponed:
+		h.postponements++
+		h.err = r.maskedErr()
+		return decision{action: actionPostpone, streak: h.postponements, history: h}
+	}
+
+	failures := h.failures + 1
+	outOfAttempts := maxAttempts != noMaxAttempts && failures >= maxAttempts
+	if r.kind == resultTerminal || outOfAttempts {
+		return decision{action: actionDiscard, streak: failures}
+	}
+	h = history{failures: failures, err: r.maskedErr()}
+	return decision{action: actionRetry, streak: failures, history: h}
+}
+
+// A decision says how a queue must complete an attempt.
+type decision struct {
+	action  action
+	streak  int     // consecutive failures or postponements, including this one
+	history history // replaces the item's history
+}
+
+// An action is what a queue does with an item after an unsuccessful attempt.
+type action uint8
+
+const (
+	actionIgnore   action = iota // nothing, because the attempt was canceled
+	actionPostpone               // try again after the requested delay
+	actionRestore                // try again as if the attempt had not started
+	actionRetry                  // count a failure and try again after a backoff
+	actionDiscard                // give up
+)
+
+// A history is what a queue remembers about an item's unsuccessful attempts.
+type history struct {
+	failures      int   // consecutive failures; RetryAfter does not reset it
+	postponements int   // consecutive RetryAfter results
+	err           error // error of the last unsuccessful attempt
+}
+
+func (h history) empty() bool {
+	return h.failures == 0 && h.postponements == 0
+}
+
+// bisect returns the size of the largest batch in which a failed item may be
+// retried, or zero if any size will do.
+func bisect(suspects, failures, maxAttempts int) int {
+	switch {
+	case suspects == 0:
+		return 0 // the item had its own error, which does the others no harm
+	case maxAttempts != noMaxAttempts && failures >= maxAttempts-1:
+		return 1 // the next attempt is the last
+	default:
+		return (suspects + 1) / 2
+	}
+}
+
+// applyLocked carries out the decision for an unsuccessful attempt. It returns
+// the time until the item is retried, or zero if it will not be.
 func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration) {
 	e := a.entry
 	q.setHistoryLocked(e, a.decision.history)
@@ -311,62 +220,46 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(a *attempt[T]) {
 		return // the next attempt will decide when to run again
 	}
 	if a.result.requeueAfter <= 0 {
-		q.markUnfinishedLocked(e, e.attemptPriority())
+		q.markUnfinishedLocked(e, 0)
 		return
 	}
 	if q.admitLocked(1) {
 		due := a.endedAt.add(a.result.requeueAfter)
-		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due, priority: e.attemptPriority()})
+		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
 		q.timer.fireBy(due)
 	}
 }
 
-// decide returns the decision for an unsuccessful attempt with result r on an
-// item with history h. A maxAttempts of zero means no limit.
-func decide(r *result, h history, maxAttempts int) decision {
-	switch r.kind {
-	case resultInterrupted:
-		return decision{action: actionRestore, history: h}
-	case resultPostponed:
-		h.postponements++
-		h.err = r.maskedErr()
-		return decision{action: actionPostpone, streak: h.postponements, history: h}
+// A discardLog holds the items that were discarded and have not succeeded since.
+// It is guarded by the queue's mutex. The zero value is empty.
+type discardLog[T comparable] struct {
+	byItem  shrinkingMap[T, discard[T]]
+	lastSeq int
+}
+
+type discard[T comparable] struct {
+	failure Failure[T]
+	seq     int // order of completion
+}
+
+// update records the end of an attempt that was not canceled.
+func (l *discardLog[T]) update(a *attempt[T]) {
+	switch {
+	case a.succeeded():
+		l.byItem.delete(a.item)
+	case a.decision.action == actionDiscard:
+		l.lastSeq++
+		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
 	}
+}
 
-	failures := h.failures + 1
-	outOfAttempts := maxAttempts > 0 && failures >= maxAttempts
-	if r.kind == resultTerminal || outOfAttempts {
-		return decision{action: actionDiscard, streak: failures}
+// failures returns the last failure of each item, oldest first.
+func (l *discardLog[T]) failures() []Failure[T] {
+	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
+
+	var failures []Failure[T]
+	for _, d := range slices.SortedFunc(l.byItem.values(), bySeq) {
+		failures = append(failures, d.failure)
 	}
-	h = history{failures: failures, err: r.maskedErr()}
-	return decision{action: actionRetry, streak: failures, history: h}
-}
-
-// A decision says how a queue must complete an attempt.
-type decision struct {
-	action  action
-	streak  int     // consecutive failures or postponements, including this one
-	history history // replaces the item's history
-}
-
-// An action is what a queue does with an item after an unsuccessful attempt.
-type action uint8
-
-const (
-	actionIgnore   action = iota // nothing, because the attempt was canceled
-	actionPostpone               // try again after the requested delay
-	actionRestore                // try again as if the attempt had not started
-	actionRetry                  // count a failure and try again after a backoff
-	actionDiscard                // give up
-)
-
-// A history is what a queue remembers about an item's unsuccessful attempts.
-type history struct {
-	failures      int   // consecutive failures; RetryAfter does not reset it
-	postponements int   // consecutive RetryAfter results
-	err           error // error of the last unsuccessful attempt
-}
-
-func (h history) empty() bool {
-	return h.failures == 0 && h.postponements == 0
+	return failures
 }

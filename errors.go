@@ -9,12 +9,16 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
-// ErrShutDown is returned instead of an item once a queue has been shut down
-// and has nothing more to deliver.
+// ErrShutDown reports that a queue has been shut down, and so rejects an
+// addition or has nothing more to deliver.
 var ErrShutDown = errors.New("typedqueue: queue is shut down")
+
+// ErrFull is returned by [Queue.TryAdd] when the queue is at its Capacity.
+var ErrFull = errors.New("typedqueue: queue is full")
 
 // Terminal marks err as not worth retrying, so that the item is discarded. It
 // returns a [*TerminalError], or nil if err is nil.
@@ -71,8 +75,12 @@ func (e *RetryAfterError) Unwrap() error { return e.Err }
 // d, or immediately if d is not positive. Use it for periodic work, and leave
 // [Runner.MaxAttempts] at zero, because a discard ends the cycle just as
 // returning nil does. The request is dropped if the item was added during the
-// attempt or becomes ready sooner. RunUntilIdle, WaitIdle and Drain do not wait
-// for d to elapse.
+// attempt or becomes ready sooner. The item is added with priority 0, whatever
+// the priority of this attempt.
+//
+// If d is positive, the item is not unfinished work: nothing waits for it, and
+// it is not added during RunUntilIdle, Drain or the end of RunWhile, even if it
+// falls due. To wait for something that is not done yet, use [RetryAfter].
 //
 // RequeueAfter returns a [*RequeueAfterError].
 func RequeueAfter(d time.Duration) error {
@@ -117,8 +125,8 @@ func (e ItemErrors[T]) Unwrap() []error {
 
 func (e ItemErrors[T]) numErrors() int { return len(e.Unwrap()) }
 
-// An IncompleteError describes the work that [Runner.RunUntilIdle] did not
-// finish.
+// An IncompleteError describes the work that [Runner.RunUntilIdle] or
+// [Runner.RunWhile] did not finish.
 type IncompleteError[T comparable] struct {
 	// Failed holds the last failure of each item that was discarded and did not
 	// succeed later, in the order of those failures.
@@ -128,9 +136,9 @@ type IncompleteError[T comparable] struct {
 	// unspecified order. They are still in the queue.
 	Remaining []T
 
-	// Cause is why the run ended early: the cause of its context, [ErrShutDown]
-	// or an error as described at [Runner.Run]. It is nil if no work was cut
-	// short.
+	// Cause is why the run ended early: the cause of its context,
+	// [ErrShutDown], the error of RunWhile's producer, or an error as described
+	// at [Runner.Run]. It is nil if no work was cut short.
 	Cause error
 }
 
@@ -139,7 +147,7 @@ func (e *IncompleteError[T]) Error() string {
 	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed), len(e.Remaining))
 	if len(e.Failed) > 0 {
 		first := e.Failed[0]
-		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(first.Item), summarize(first.Err))
+		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describe(first.Item)), summarize(first.Err))
 	}
 	if e.Cause != nil {
 		msg += ": " + e.Cause.Error()
@@ -334,6 +342,11 @@ func (r result) maskedErr() error {
 	return r.err
 }
 
+// mask is like maskedErr for an error that has not been classified.
+func mask(err error) error {
+	return classify(err).maskedErr()
+}
+
 // A markerMask is an error that counts as an ordinary failure whatever it
 // wraps, because another queue has already obeyed the markers inside it.
 type markerMask interface {
@@ -364,6 +377,19 @@ func recoverTo(err *error) {
 // errGoexit reports that a callback ended one of our goroutines, as t.Fatal
 // does in a test.
 var errGoexit = errors.New("typedqueue: a callback called runtime.Goexit")
+
+// callIsolated calls f in a new goroutine and waits for its result. It returns
+// a *PanicError if f panics, and errGoexit if f calls runtime.Goexit.
+func callIsolated(f func() error) error {
+	err := errGoexit // unless f returns or panics
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer recoverTo(&err)
+		err = f()
+	})
+	wg.Wait()
+	return err
+}
 
 // runWithGoexitCleanup calls f. If f calls runtime.Goexit, cleanup runs before
 // the goroutine exits. If f panics, the panic continues and cleanup does not

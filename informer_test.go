@@ -808,7 +808,7 @@ func (r *eventRecorder) check(t *testing.T, want ...handlerCall) {
 
 // recordEvents adds a Handler to inf that sleeps for delay in each call and
 // then records it.
-func recordEvents(inf interface{ AddHandler(revisionHandler) }, delay time.Duration) *eventRecorder {
+func recordEvents(inf interface{ AddHandler(revisionHandler) func() }, delay time.Duration) *eventRecorder {
 	r := new(eventRecorder)
 	inf.AddHandler(handleAllWith(func(call handlerCall) {
 		time.Sleep(delay)

@@ -6,26 +6,23 @@ import (
 	"sync"
 )
 
-// This file defines the conditions that goroutines wait for. Get waits until it
-// can get an item or the queue is exhausted, which can only happen after a
-// shutdown. WaitIdle and the drains wait until the queue is idle.
+// This file contains the ways to pause, finish and shut down a Queue, and the
+// conditions that goroutines wait for. Get waits until it can get an item or
+// the queue is exhausted, which can only happen after a shutdown. WaitIdle and
+// the drains wait until the queue is idle.
 
 // lifecycle is the state of a Queue as a whole.
 type lifecycle struct {
-	phase phase
+	phase  phase
+	pauses int // nothing is delivered while this is positive
 
 	// shutDownCalls counts the calls to ShutDown itself, not those to Drain or
 	// ShutDownWithDrain. ShutDown interrupts only the drains that are already
 	// waiting, so each drain notes this count and stops when it changes.
 	shutDownCalls int
 
-	// Nothing is delivered while either of these is positive.
-	pauses        int
-	prerequisites int
-
-	// unreported is the number of completed attempts whose callbacks a Runner
-	// has yet to finish. Those may add items, so the queue is not idle yet.
-	unreported int
+	finishers int // goroutines in finishLocked
+	flushers  int // goroutines in flushLocked
 
 	idleWaiters     waitList // goroutines waiting for the queue to be idle
 	shutDownWaiters waitList // goroutines waiting for phaseOpen to end
@@ -40,9 +37,8 @@ const (
 	phaseDrained               // delivers nothing: Drain has returned the rest
 )
 
-// WaitIdle blocks until the queue is idle: no item is dirty or processing, no
-// Runner is still reporting an attempt to its log, OnFailure or OnDone, and the
-// queue is not paused. It thus waits for retries, but not for additions
+// WaitIdle blocks until the queue is idle: no item is dirty or processing, and
+// the queue is not paused. It thus waits for retries, but not for additions
 // scheduled by AddAfter or [RequeueAfter]. After a shutdown it waits only for
 // the items that are processing or can still be delivered.
 //
@@ -81,37 +77,45 @@ func (q *Queue[T]) Pause() (resume func()) {
 // Drain blocks until the queue is idle, as defined by WaitIdle, or until ctx is
 // done or ShutDown is called. It then shuts the queue down and returns the
 // items that are still dirty or processing, in unspecified order. The queue
-// delivers nothing afterward. Additions scheduled by AddAfter or [RequeueAfter]
-// that are not due by then are dropped and not returned.
+// delivers nothing afterward.
+//
+// While Drain waits, Debounce delays nothing and periodic work is not repeated;
+// see [RequeueAfter]. Backoff, [RetryAfter] and MinInterval still apply.
+// Additions that are still scheduled at the end are dropped and not returned.
 //
 // Drain processes nothing itself, so workers must keep running while it waits.
-// To collect the remaining items after [Runner.Run] was canceled, pass the same
-// canceled context.
+// With a Runner, it is simpler to use [Runner.RunWhile].
 func (q *Queue[T]) Drain(ctx context.Context) (remaining []T) {
 	checkContext(ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.waitIdleOrShutDownLocked(ctx)
+	q.flushLocked(ctx, q.drainConditionLocked())
 	q.shutDownLocked(phaseDrained)
 	return q.remainingLocked()
 }
 
-// remaining returns the items that are dirty or processing.
-func (q *Queue[T]) remaining() []T {
+// Remaining returns the items that are dirty or processing, in unspecified
+// order. It does not change the queue, and takes O(n) time. Use it to collect
+// the unfinished work after the workers have stopped.
+func (q *Queue[T]) Remaining() []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.remainingLocked()
 }
 
 func (q *Queue[T]) remainingLocked() []T {
-	items := slices.Grow([]T(nil), q.ready.len+q.processing.len+q.numDelayed)
+	items := slices.Grow([]T(nil), q.numRemainingLocked())
 	for e := range q.entries.values() {
 		if e.state != stateUnqueued {
 			items = append(items, e.item)
 		}
 	}
 	return items
+}
+
+func (q *Queue[T]) numRemainingLocked() int {
+	return q.ready.len + q.numDelayed + q.processing.len
 }
 
 // ShutDown makes the queue reject additions and drops the scheduled ones. Items
@@ -140,7 +144,7 @@ func (q *Queue[T]) ShutDownWithDrain() {
 	defer q.mu.Unlock()
 
 	q.shutDownLocked(phaseShutDown)
-	q.waitIdleOrShutDownLocked(context.Background())
+	q.finishLocked(context.Background(), q.drainConditionLocked())
 }
 
 // ShuttingDown reports whether the queue has been shut down.
@@ -157,43 +161,42 @@ func (q *Queue[T]) shutDownLocked(p phase) {
 	q.wakeAllLocked()
 }
 
-// waitIdleOrShutDownLocked blocks until the queue is idle, ShutDown is called
-// or ctx is done. It releases q.mu while it waits.
-func (q *Queue[T]) waitIdleOrShutDownLocked(ctx context.Context) {
+// finishLocked blocks until finished returns true or ctx is done, releasing
+// q.mu while it waits. Meanwhile periodic work is suspended, since it could
+// keep the queue busy forever, and batches do not wait to fill.
+func (q *Queue[T]) finishLocked(ctx context.Context, finished func() bool) {
+	q.finishers++
+	q.batchWaiters.broadcast()
+	q.idleWaiters.waitUntil(ctx, &q.mu, finished)
+	q.finishers--
+
+	if q.initialized {
+		q.timer.fireBy(q.nextRequeueLocked())
+	}
+}
+
+// flushLocked is like finishLocked, for a caller that expects no more input.
+// There is then no point in waiting for a quiet period, so it also suspends
+// debouncing.
+func (q *Queue[T]) flushLocked(ctx context.Context, finished func() bool) {
+	if ctx.Err() == nil && q.phase == phaseOpen {
+		q.endDebouncesLocked()
+	}
+	q.flushers++
+	q.finishLocked(ctx, finished)
+	q.flushers--
+}
+
+// drainConditionLocked returns the condition that ends a drain which starts
+// now: the queue is idle, or ShutDown has been called since.
+func (q *Queue[T]) drainConditionLocked() func() bool {
 	calls := q.shutDownCalls
-	q.idleWaiters.waitUntil(ctx, &q.mu, func() bool {
-		return q.idleLocked() || q.shutDownCalls > calls
-	})
-}
-
-// addPrerequisite suspends delivery until release is called. It differs from
-// Pause in one respect: a pause is expected to end, whereas a prerequisite, such
-// as a cache that has to be filled first, may never be met. After ShutDown, a
-// Runner therefore waits for a pause but not for a prerequisite.
-func (q *Queue[T]) addPrerequisite() (release func()) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.prerequisites++
-	q.idleWaiters.broadcast() // ShutDown may already have been called
-
-	return sync.OnceFunc(func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.prerequisites--
-		q.wakeAllLocked()
-	})
-}
-
-// hasPrerequisites reports whether the queue is waiting for a prerequisite.
-func (q *Queue[T]) hasPrerequisites() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.prerequisites > 0
+	return func() bool { return q.idleLocked() || q.shutDownCalls > calls }
 }
 
 // canGetLocked reports whether Get can return an item now.
 func (q *Queue[T]) canGetLocked() bool {
-	return q.ready.canPop() && !q.pausedLocked() && q.phase != phaseDrained
+	return q.ready.canPop() && q.pauses == 0 && q.phase != phaseDrained
 }
 
 // exhaustedLocked reports whether Get should report shutdown.
@@ -203,39 +206,27 @@ func (q *Queue[T]) exhaustedLocked() bool {
 
 // idleLocked reports whether all the work that can finish has finished.
 func (q *Queue[T]) idleLocked() bool {
-	if q.processing.len > 0 || q.unreported > 0 {
+	if q.processing.len > 0 {
 		return false
 	}
 	if q.phase != phaseOpen {
 		return q.exhaustedLocked()
 	}
-	return q.ready.len == 0 && q.numDelayed == 0 && !q.pausedLocked()
+	return q.ready.len == 0 && q.numDelayed == 0 && q.pauses == 0
 }
 
-// runMayEndLocked reports whether a Runner that is waiting for the end of the
-// work should stop waiting.
-func (q *Queue[T]) runMayEndLocked() bool {
-	// ShutDown ends the wait for a prerequisite, which may never be met.
-	// ShutDownWithDrain does not, because its caller needs the workers to stay.
-	if q.prerequisites > 0 && q.shutDownCalls > 0 {
-		return true
-	}
-	return q.idleLocked() || q.phase == phaseDrained
-}
-
-// pausedLocked reports whether delivery is suspended, for either reason.
-func (q *Queue[T]) pausedLocked() bool {
-	return q.pauses > 0 || q.prerequisites > 0
-}
-
-// wakeIfIdleOrExhaustedLocked wakes the goroutines that have nothing left to
-// wait for.
-func (q *Queue[T]) wakeIfIdleOrExhaustedLocked() {
+// wakeAfterProgressLocked wakes the goroutines that the end of an attempt or
+// the removal of an item may have unblocked.
+func (q *Queue[T]) wakeAfterProgressLocked() {
 	if !q.idleWaiters.empty() && q.idleLocked() {
 		q.idleWaiters.broadcast()
 	}
 	if q.exhaustedLocked() {
 		q.getters.broadcast()
+	}
+	if q.Capacity > 0 {
+		q.wakeAdderLocked()
+		q.batchWaiters.broadcast() // if no room was freed, a batch cannot grow
 	}
 }
 
@@ -244,4 +235,6 @@ func (q *Queue[T]) wakeAllLocked() {
 	q.getters.broadcast()
 	q.idleWaiters.broadcast()
 	q.shutDownWaiters.broadcast()
+	q.adders.broadcast()
+	q.batchWaiters.broadcast()
 }

@@ -2,41 +2,152 @@ package typedqueue
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math/bits"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
-// maxLoggedItems limits how many items of a batch a warning names. Errors name
-// all of them, because the log may be the only record of a discarded item.
-const maxLoggedItems = 10
+// A runLog is the log of one run. An outage fails every item for the same
+// reason, so it limits the rate of each message and summarizes the rest.
+type runLog struct {
+	ctx    context.Context
+	logger *slog.Logger
 
-// A logLine describes one or more attempts that have the same error.
-type logLine[T comparable] struct {
-	level slog.Level
-	msg   string
-	first *attempt[T]
-	items []T
+	// mu guards the fields below. It is held while a summary is written, so
+	// that none can follow the flush at the end of the run.
+	mu      sync.Mutex
+	budgets map[string]*logBudget // by message
+	timer   *time.Timer           // calls flush; nil if there is nothing to flush
+
+	// The discarded items whose lines were suppressed, and their errors.
+	discarded   []any
+	discardErrs Set[string]
 }
 
-// logCompleted logs the attempts that deserve it. An error that applies to
-// a whole batch is logged once, not once per item.
-func (w *worker[T]) logCompleted(completed []attempt[T]) {
-	var batchLines []logLine[T] // at most one per message
-	for i := range completed {
-		a := &completed[i]
+// A logBudget limits the rate of one message.
+type logBudget struct {
+	limiter    *rate.Limiter
+	level      slog.Level
+	suppressed int // lines since the last summary
+}
+
+const (
+	logBurst    = 20               // lines per message before the limit applies
+	logInterval = 10 * time.Second // between further lines, and between summaries
+
+	maxItemsPerWarning = 10
+	maxItemsPerSummary = 100
+
+	msgDiscarded = "typedqueue: item discarded"
+)
+
+func newRunLog(ctx context.Context, logger *slog.Logger) *runLog {
+	return &runLog{
+		ctx:         ctx,
+		logger:      logger,
+		budgets:     make(map[string]*logBudget),
+		discardErrs: make(Set[string]),
+	}
+}
+
+// log writes a line, unless msg is over its budget.
+func (l *runLog) log(level slog.Level, msg string, args ...any) {
+	if l.allow(level, msg) {
+		l.logger.Log(l.ctx, level, msg, args...)
+	}
+}
+
+// allow reports whether a line may be written, and otherwise counts it.
+func (l *runLog) allow(level slog.Level, msg string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	b := l.budgets[msg]
+	if b == nil {
+		b = &logBudget{limiter: rate.NewLimiter(rate.Every(logInterval), logBurst), level: level}
+		l.budgets[msg] = b
+	}
+	if b.limiter.Allow() {
+		return true
+	}
+	if msg != msgDiscarded { // discards are summarized by name instead
+		b.suppressed++
+		l.scheduleFlushLocked()
+	}
+	return false
+}
+
+// deferDiscard names a discarded item in a later summary. Counting it would not
+// do, because the log may be the only record of that item.
+func (l *runLog) deferDiscard(item any, err string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.discarded = append(l.discarded, item)
+	l.discardErrs.Insert(err)
+	if len(l.discarded) == maxItemsPerSummary {
+		l.flushDiscardsLocked()
+	}
+	l.scheduleFlushLocked()
+}
+
+func (l *runLog) scheduleFlushLocked() {
+	if l.timer == nil {
+		l.timer = time.AfterFunc(logInterval, l.flush)
+	}
+}
+
+// flush summarizes what has been suppressed since the last flush.
+func (l *runLog) flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.timer == nil {
+		return
+	}
+	l.timer.Stop()
+	l.timer = nil
+
+	for msg, b := range l.budgets {
+		if b.suppressed > 0 {
+			l.logger.Log(l.ctx, b.level, "typedqueue: log lines suppressed", "count", b.suppressed, "like", msg)
+			b.suppressed = 0
+		}
+	}
+	if len(l.discarded) > 0 {
+		l.flushDiscardsLocked()
+	}
+}
+
+func (l *runLog) flushDiscardsLocked() {
+	l.logger.ErrorContext(l.ctx, msgDiscarded,
+		"count", len(l.discarded), "items", l.discarded, "errs", slices.Sorted(l.discardErrs.All()))
+	l.discarded = nil
+	clear(l.discardErrs)
+}
+
+// logAttempts logs the settled attempts that deserve it. An error that applies
+// to a whole batch is logged once per message, not once per item.
+func logAttempts[T comparable](l *runLog, batch []attempt[T]) {
+	var batchLines []logLine[T]
+	for i := range batch {
+		a := &batch[i]
 		level, msg, ok := a.logMessage()
-		if !ok || !w.config.logger().Enabled(w.pool.callCtx, level) {
+		if !ok || !l.logger.Enabled(l.ctx, level) {
 			continue
 		}
 
 		line := logLine[T]{level: level, msg: msg, first: a, items: []T{a.item}}
-		j := slices.IndexFunc(batchLines, func(l logLine[T]) bool { return l.msg == msg })
+		j := slices.IndexFunc(batchLines, func(other logLine[T]) bool { return other.msg == msg })
 		switch {
 		case !a.batchWide:
-			w.log(line)
+			line.writeTo(l)
 		case j >= 0:
 			batchLines[j].items = append(batchLines[j].items, a.item)
 		default:
@@ -44,7 +155,7 @@ func (w *worker[T]) logCompleted(completed []attempt[T]) {
 		}
 	}
 	for _, line := range batchLines {
-		w.log(line)
+		line.writeTo(l)
 	}
 }
 
@@ -56,7 +167,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 	d := a.decision
 	switch {
 	case d.action == actionDiscard:
-		return slog.LevelError, "typedqueue: item discarded", true
+		return slog.LevelError, msgDiscarded, true
 	case a.result.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
 	case d.action == actionRetry && (isPowerOfTwo(d.streak) || a.stopping):
@@ -73,17 +184,41 @@ func isPowerOfTwo(n int) bool {
 	return bits.OnesCount(uint(n)) == 1
 }
 
-func (w *worker[T]) log(line logLine[T]) {
-	a := line.first
-	args := []any{"item", a.item}
-	if count := len(line.items); count > 1 {
-		named := line.items
-		if line.level < slog.LevelError {
-			named = named[:min(count, maxLoggedItems)]
+// A logLine describes one or more attempts that have the same error.
+type logLine[T comparable] struct {
+	level slog.Level
+	msg   string
+	first *attempt[T]
+	items []T
+}
+
+func (line logLine[T]) writeTo(l *runLog) {
+	switch {
+	case l.allow(line.level, line.msg):
+		l.logger.Log(l.ctx, line.level, line.msg, line.args()...)
+	case line.msg == msgDiscarded:
+		err := summarize(line.first.result.err)
+		for _, item := range line.items {
+			l.deferDiscard(describeHeld(item), err)
 		}
-		args = []any{"count", count, "items", named}
+	}
+}
+
+// args returns the attributes of line.
+func (line logLine[T]) args() []any {
+	var names []any
+	for i, item := range line.items {
+		if line.level < slog.LevelError && i == maxItemsPerWarning {
+			break
+		}
+		names = append(names, describeHeld(item))
+	}
+	args := []any{"item", names[0]}
+	if len(names) > 1 {
+		args = []any{"count", len(line.items), "items", names}
 	}
 
+	a := line.first
 	args = append(args, "err", a.result.err)
 	if a.decision.streak > 0 {
 		args = append(args, "attempt", a.decision.streak)
@@ -91,27 +226,92 @@ func (w *worker[T]) log(line logLine[T]) {
 	if a.retryIn > 0 {
 		args = append(args, "retryIn", a.retryIn)
 	}
-	w.config.logger().Log(w.pool.callCtx, line.level, line.msg, args...)
+	return args
 }
 
 // logStrayErrors logs the errors for items that are not in the batch. They
 // suggest that the items they were meant for are being counted as successes.
-func (w *worker[T]) logStrayErrors(batch []attempt[T], errs ItemErrors[T]) {
+func logStrayErrors[T comparable](l *runLog, batch []attempt[T], errs ItemErrors[T]) {
 	if len(errs) == 0 {
 		return
 	}
 	items := SetOf(itemsOf(batch)...)
 	for item, err := range errs {
 		if err != nil && !items.Contains(item) {
-			w.config.logger().ErrorContext(w.pool.callCtx, "typedqueue: error for an item that is not in the batch",
-				"item", item, "err", err)
+			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
+				"item", describe(item), "err", err)
 		}
 	}
 }
 
-func (p *pool[T]) logSlowCall(item T) {
-	p.config.logger().WarnContext(p.callCtx, "typedqueue: attempt is still running",
-		"item", item, "after", slowThreshold)
+// describe returns a stand-in for item that is safe to format at any time.
+// Formatting item itself could follow a pointer to a map that a worker is
+// writing, which would crash the process.
+func describe(item any) any {
+	v := reflect.ValueOf(item)
+	if !hasPointers(v) {
+		return item
+	}
+	if v.Kind() == reflect.Pointer {
+		return fmt.Sprintf("(%T)(%p)", item, item)
+	}
+
+	switch item.(type) {
+	case slog.LogValuer, fmt.Stringer:
+		return fmt.Sprintf("%T", item) // the method may exist to hide a field
+	default:
+		// In an unexported field, fmt follows no pointer and calls no method.
+		return fmt.Sprintf("%T%v", item, struct{ item any }{item})
+	}
+}
+
+// describeHeld is like describe for an item that the calling worker holds, and
+// whose methods it may therefore call.
+func describeHeld(item any) any {
+	switch item.(type) {
+	case slog.LogValuer, fmt.Stringer:
+		return slog.AnyValue(item).Resolve().String()
+	default:
+		return describe(item)
+	}
+}
+
+// hasPointers reports whether the comparable value v refers to memory that may
+// change.
+func hasPointers(v reflect.Value) bool {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.UnsafePointer, reflect.Chan:
+		return !v.IsNil()
+	case reflect.Interface:
+		return hasPointers(v.Elem())
+	case reflect.Array:
+		for i := range v.Len() {
+			if hasPointers(v.Index(i)) {
+				return true
+			}
+		}
+	case reflect.Struct:
+		if pkg := v.Type().PkgPath(); pkg == "time" || pkg == "net/netip" {
+			return false // times and addresses are immutable
+		}
+		for i := range v.NumField() {
+			if hasPointers(v.Field(i)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// A watchdog finds the calls of a run that take longer than slowThreshold. It
+// samples them, so a call needs no clock reading, timer or lock of its own. It
+// does not tick while the workers are idle.
+type watchdog[T comparable] struct {
+	workers []*worker[T]
+	timer   *time.Timer
+
+	mu    *sync.Mutex // the queue's; guards armed and each worker's slowAfter
+	armed bool        // timer is set
 }
 
 const (
@@ -123,28 +323,18 @@ const (
 	sampleInterval = 500 * time.Millisecond
 )
 
-// A watchdog finds the calls of a run that take longer than slowThreshold. It
-// samples them, so a call needs no clock reading, timer or lock of its own. It
-// does not tick while the workers are idle.
-type watchdog[T comparable] struct {
-	consumers []*consumer[T]
-	timer     *time.Timer
-
-	mu    *sync.Mutex // the queue's; guards armed and each consumer's slowAfter
-	armed bool        // timer is set
-}
-
 func newWatchdog[T comparable](q *Queue[T]) *watchdog[T] {
 	return &watchdog[T]{mu: &q.mu, timer: time.NewTimer(sampleInterval), armed: true}
 }
 
-// run calls onSlow with the first item of each slow call, until ctx is done.
-func (w *watchdog[T]) run(ctx context.Context, onSlow func(item T)) {
+// run logs the first item of each slow call, until ctx is done.
+func (d *watchdog[T]) run(ctx context.Context, l *runLog) {
 	for {
 		select {
-		case <-w.timer.C:
-			for _, item := range w.sample() {
-				onSlow(item)
+		case <-d.timer.C:
+			for _, item := range d.sample() {
+				l.log(slog.LevelWarn, "typedqueue: attempt is still running",
+					"item", describe(item), "after", slowThreshold)
 			}
 		case <-ctx.Done():
 			return
@@ -153,31 +343,31 @@ func (w *watchdog[T]) run(ctx context.Context, onSlow func(item T)) {
 }
 
 // sample returns the first item of each call that has become slow.
-func (w *watchdog[T]) sample() (slow []T) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *watchdog[T]) sample() (slow []T) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	w.armed = false
+	d.armed = false
 	t := now()
-	for _, c := range w.consumers {
+	for _, w := range d.workers {
 		switch {
-		case len(c.batch) == 0 || c.slowAfter == never:
+		case len(w.batch) == 0 || w.slowAfter == never:
 			continue
-		case c.slowAfter == 0:
-			c.slowAfter = t.add(slowThreshold)
-		case c.slowAfter < t:
-			c.slowAfter = never
-			slow = append(slow, c.batch[0].item)
+		case w.slowAfter == 0:
+			w.slowAfter = t.add(slowThreshold)
+		case w.slowAfter < t:
+			w.slowAfter = never
+			slow = append(slow, w.batch[0].item)
 		}
-		w.armLocked()
+		d.armLocked()
 	}
 	return slow
 }
 
 // armLocked ensures that there will be another sample.
-func (w *watchdog[T]) armLocked() {
-	if !w.armed {
-		w.armed = true
-		w.timer.Reset(sampleInterval)
+func (d *watchdog[T]) armLocked() {
+	if !d.armed {
+		d.armed = true
+		d.timer.Reset(sampleInterval)
 	}
 }

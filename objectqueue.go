@@ -88,6 +88,20 @@ func (q *objectQueue[K, P]) Keys() []K {
 	return keys
 }
 
+// NumRequeues returns key's number of consecutive failures, not counting an
+// attempt in flight. A consumer can use it to give up on a payload: save the
+// payload elsewhere, and return [Terminal].
+func (q *objectQueue[K, P]) NumRequeues(key K) int {
+	checkKey(key)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if e := q.entries.get(key); e != nil {
+		return e.history.failures
+	}
+	return 0
+}
+
 // Stats returns the queue's gauges and counters. Scheduled, Paused,
 // UnmatchedDones and the durations do not apply and are zero.
 func (q *objectQueue[K, P]) Stats() Stats {
@@ -221,6 +235,18 @@ func (q *objectQueue[K, P]) addIfNotPresent(key K, payload P) {
 	}
 }
 
+// forget implements Forget.
+func (q *objectQueue[K, P]) forget(key K, limiter RateLimiter[K]) {
+	checkKey(key)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	forget(limiter, key)
+	if e := q.entries.get(key); e != nil {
+		q.setHistoryLocked(e, history{})
+	}
+}
+
 // A popFunc processes the payload of one key.
 type popFunc[K comparable, P any] func(key K, payload P, initial bool) error
 
@@ -246,6 +272,11 @@ func (q *objectQueue[K, P]) popLoop(
 	if onError == nil {
 		panic("typedqueue: nil error function")
 	}
+	processOrRecover := func(key K, payload P, initial bool) (err error) {
+		defer recoverTo(&err)
+		return process(key, payload, initial)
+	}
+
 	for {
 		e, initial, err := q.startAttempt(ctx)
 		if err == ErrShutDown {
@@ -256,7 +287,7 @@ func (q *objectQueue[K, P]) popLoop(
 		}
 
 		key := e.key // e may be recycled when the attempt ends
-		if err := q.runAttempt(e, initial, limiter, process); err != nil {
+		if err := q.runAttempt(e, initial, limiter, processOrRecover); err != nil {
 			onError(key, err)
 		}
 	}
@@ -370,7 +401,6 @@ func (q *objectQueue[K, P]) applyLocked(e *objectEntry[K, P], r *result, limiter
 		return 0
 	}
 
-	const noMaxAttempts = 0
 	d := decide(r, e.history, noMaxAttempts)
 	q.setHistoryLocked(e, d.history)
 

@@ -20,9 +20,15 @@ type readyQueue[T comparable] struct {
 	groups shrinkingMap[string, *group[T]]
 
 	// rotation holds the groups that have a ready entry and are below their
-	// limit, each at the highest priority among its entries. A group that has
-	// been served rejoins at the back, which results in round-robin order.
+	// limit, each at the highest priority among its entries and with its
+	// attempts in flight as its load. A group whose load changes rejoins at the
+	// back, which results in round-robin order.
 	rotation priorityQueue[*group[T]]
+
+	// No entry has been ready since before nonEmptySince. Only batching needs
+	// to know that, so the clock is read only once timed has been set.
+	timed         bool
+	nonEmptySince instant
 }
 
 // A group holds the entries for which GroupBy returned the same name.
@@ -35,8 +41,13 @@ type group[T comparable] struct {
 	inRotation bool
 }
 
+func (g *group[T]) load() int { return g.processing }
+
 // push adds e behind the other entries of its group and priority.
 func (r *readyQueue[T]) push(e *entry[T]) {
+	if r.timed && r.len == 0 {
+		r.nonEmptySince = now()
+	}
 	r.len++
 	if !r.grouped {
 		r.ungrouped.push(e)
@@ -52,9 +63,26 @@ func (r *readyQueue[T]) push(e *entry[T]) {
 	r.updateGroup(g)
 }
 
+// startTiming makes r maintain nonEmptySince. Entries that are already in r
+// count as new.
+func (r *readyQueue[T]) startTiming() {
+	if !r.timed {
+		r.timed = true
+		r.nonEmptySince = now()
+	}
+}
+
 // canPop reports whether there is an entry whose group is below its limit.
 func (r *readyQueue[T]) canPop() bool {
 	return r.ungrouped.len > 0 || r.rotation.len > 0
+}
+
+// peek returns the entry that pop would return.
+func (r *readyQueue[T]) peek() *entry[T] {
+	if !r.grouped {
+		return r.ungrouped.peek()
+	}
+	return r.rotation.peek().ready.peek()
 }
 
 // pop removes and returns the next entry, which counts toward its group's limit
@@ -81,6 +109,10 @@ func (r *readyQueue[T]) releaseGroupSlot(e *entry[T]) bool {
 	}
 
 	g := r.groups.get(e.group())
+	if g.inRotation {
+		r.rotation.remove(g)
+		g.inRotation = false
+	}
 	g.processing--
 	r.updateGroup(g)
 	return g.inRotation
@@ -131,25 +163,15 @@ func (r *readyQueue[T]) updateGroup(g *group[T]) {
 	}
 }
 
-// levels returns the non-empty levels of all groups, in unspecified order. The
-// caller must not modify their elements.
-func (r *readyQueue[T]) levels() []level[*entry[T]] {
-	levels := slices.Clone(r.ungrouped.levels)
-	for g := range r.groups.values() {
-		levels = append(levels, g.ready.levels...)
-	}
-	return slices.DeleteFunc(levels, func(l level[*entry[T]]) bool { return l.elements.len == 0 })
-}
-
-// A priorityQueue orders elements by priority, and first in, first out within a
-// priority. To prevent starvation, one pop in every starvationInterval returns
-// the oldest element instead.
+// A priorityQueue orders elements by highest priority, then by lowest load, and
+// then first in, first out. To prevent starvation, one pop in every
+// starvationInterval returns the oldest element instead.
 //
-// It keeps a list per priority, so its cost depends on the number of distinct
-// priorities rather than on the number of elements. The zero value is empty.
+// It keeps a list per priority and load, so its cost depends on the number of
+// those rather than on the number of elements. The zero value is empty.
 type priorityQueue[E ranked[E]] struct {
-	// levels is in ascending order of priority. No level is empty, except that
-	// an empty queue keeps its last one, which the next push is likely to need.
+	// levels ends with the level to serve first. None is empty, except that an
+	// empty queue keeps its last one, which the next push is likely to need.
 	levels []level[E]
 
 	len     int
@@ -167,9 +189,20 @@ type priorityQueue[E ranked[E]] struct {
 // urgent work only about 6% of the throughput.
 const starvationInterval = 16
 
-// A level holds the elements of one priority.
+// loadHandicap returns how many pushes an element with the given load must wait
+// before it starts to age. Otherwise the protection from starvation would give
+// one worker after another to a group of slow items, which is always the
+// oldest. The handicap is small for a group with one hung attempt, and grows
+// steeply for one that already holds many workers.
+func loadHandicap(load int) uint64 {
+	const base = 256
+	return base * uint64(load) * uint64(load)
+}
+
+// A level holds the elements of one priority and load.
 type level[E ranked[E]] struct {
 	priority int
+	load     int
 	elements list[E]
 }
 
@@ -177,27 +210,28 @@ type level[E ranked[E]] struct {
 type ranked[E any] interface {
 	linked[E]
 	ranking() *rank[E]
+	load() int // must not change while the element is in a priorityQueue
 }
 
 // rank holds an element's position in a [priorityQueue].
 type rank[E any] struct {
 	links[E]
 	priority int
-	seq      uint64 // order of arrival
+	seq      uint64 // order of arrival, plus loadHandicap
 }
 
 func (r *rank[E]) ranking() *rank[E] { return r }
 
-// push adds e behind the other elements of its priority.
+// push adds e behind the other elements of its level.
 func (p *priorityQueue[E]) push(e E) {
-	r := e.ranking()
+	r, load := e.ranking(), e.load()
 	p.lastSeq++
-	r.seq = p.lastSeq
+	r.seq = p.lastSeq + loadHandicap(load)
 
 	// Most queues use a single priority, so try the top level first.
 	i := len(p.levels) - 1
-	if i < 0 || p.levels[i].priority != r.priority {
-		i = p.ensureLevel(r.priority)
+	if i < 0 || p.levels[i].priority != r.priority || p.levels[i].load != load {
+		i = p.ensureLevel(r.priority, load)
 	}
 	p.levels[i].elements.pushBack(e)
 	p.len++
@@ -218,9 +252,17 @@ func (p *priorityQueue[E]) pop() E {
 	return e
 }
 
+// peek returns the element that pop would return.
+func (p *priorityQueue[E]) peek() E {
+	if (p.pops+1)%starvationInterval == 0 {
+		return p.oldest()
+	}
+	return p.top().elements.front
+}
+
 // remove removes e, which must be in p.
 func (p *priorityQueue[E]) remove(e E) {
-	i, _ := p.search(e.ranking().priority)
+	i, _ := p.search(e.ranking().priority, e.load())
 	p.removeFromLevel(i, e)
 }
 
@@ -264,15 +306,14 @@ func (p *priorityQueue[E]) oldest() E {
 	return oldest
 }
 
-// ensureLevel returns the index of the level for priority, creating the level
-// if necessary.
-func (p *priorityQueue[E]) ensureLevel(priority int) int {
+// ensureLevel returns the index of a level, which it creates if necessary.
+func (p *priorityQueue[E]) ensureLevel(priority, load int) int {
 	if p.len == 0 {
 		p.levels = p.levels[:0] // drop the empty level, if any
 	}
-	i, found := p.search(priority)
+	i, found := p.search(priority, load)
 	if !found {
-		p.levels = slices.Insert(p.levels, i, level[E]{priority: priority})
+		p.levels = slices.Insert(p.levels, i, level[E]{priority: priority, load: load})
 	}
 	return i
 }
@@ -289,9 +330,9 @@ func (p *priorityQueue[E]) removeFromLevel(i int, e E) {
 	}
 }
 
-// search returns the index at which the level for priority is or belongs.
-func (p *priorityQueue[E]) search(priority int) (i int, found bool) {
+// search returns the index at which a level is or belongs.
+func (p *priorityQueue[E]) search(priority, load int) (i int, found bool) {
 	return slices.BinarySearchFunc(p.levels, priority, func(l level[E], priority int) int {
-		return cmp.Compare(l.priority, priority)
+		return cmp.Or(cmp.Compare(l.priority, priority), cmp.Compare(load, l.load))
 	})
 }

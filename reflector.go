@@ -17,8 +17,10 @@ import (
 //
 // An object that is missing from a list counts as deleted. If a list may be
 // incomplete, the Source must return an error instead of calling Replace.
-// Changes that precede the first Replace of an [Informer.Run] are ignored. Later
-// calls in the same run may skip Replace if they resume the watch without a gap.
+// Changes that precede the first Replace of an [Informer.Run] are ignored.
+//
+// Every call starts with a list. A Source that can resume a broken watch should
+// do so itself, and return only when it has to list again.
 //
 // After an error or a panic, the Source is called again with a backoff that
 // grows from about a second to a minute. The backoff resets when the Source
@@ -35,7 +37,12 @@ type Sink[V any] interface {
 	// Update reports a new version of obj.
 	Update(obj V)
 
-	// Delete reports that the object with obj's key has been deleted.
+	// Delete reports that an object has been deleted, and that obj was its
+	// final state. A Source that knows only the key may pass an object with
+	// nothing else set. To have handlers see the stored version instead, call
+	// DeleteKey, which every Sink of this package also has:
+	//
+	//	sink.(interface{ DeleteKey(string) }).DeleteKey(key)
 	Delete(obj V)
 
 	// Replace reports that objs are all the objects that exist.
@@ -87,9 +94,9 @@ type reflector[K comparable, V any] struct {
 	hasListed atomic.Bool // Replace has been called
 	failing   atomic.Bool // a failure has been logged, but no recovery yet
 
-	// mu guards firstWriteAt, since a Source may write from any goroutine.
-	mu           sync.Mutex
-	firstWriteAt instant // first write of the current call, or zero
+	// mu guards listedAt, since a Source may write from any goroutine.
+	mu       sync.Mutex
+	listedAt instant // first Replace of the current call, or zero
 }
 
 func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V]) *reflector[K, V] {
@@ -158,9 +165,9 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.firstWriteAt != 0 {
-		watched = r.firstWriteAt.until(now())
-		r.firstWriteAt = 0
+	if r.listedAt != 0 {
+		watched = r.listedAt.until(now())
+		r.listedAt = 0
 	}
 	if res.err == nil && !r.hasListed.Load() {
 		res = classify(errNoList)
@@ -168,24 +175,23 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 	return res, watched
 }
 
-// warnOfSlowList logs if the Source writes nothing for longer than
+// warnOfSlowList logs if the Source delivers no list for longer than
 // slowThreshold, unless stop is called first.
 func (r *reflector[K, V]) warnOfSlowList(ctx context.Context) (stop func()) {
 	stopped := false // guarded by r.mu
-	timer := newDeadlineTimer(func() {
+	timer := time.AfterFunc(slowThreshold+time.Nanosecond, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if !stopped && r.firstWriteAt == 0 {
+		if !stopped && r.listedAt == 0 {
 			r.logger.WarnContext(ctx, "typedqueue: source has not delivered its list", "after", slowThreshold)
 		}
 	})
-	timer.reset(now().add(slowThreshold + time.Nanosecond))
 
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		stopped = true
-		timer.reset(never)
+		timer.Stop()
 	}
 }
 
@@ -209,7 +215,21 @@ func (r *reflector[K, V]) Delete(obj V) { r.record(Deleted, obj) }
 func (r *reflector[K, V]) Replace(objs []V) {
 	r.fifo.Replace(objs)
 	r.hasListed.Store(true)
-	r.afterWrite()
+	r.state.signalWork()
+	r.reportSuccess()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.listedAt == 0 {
+		r.listedAt = now()
+	}
+}
+
+func (r *reflector[K, V]) DeleteKey(key K) {
+	if r.hasListed.Load() {
+		r.fifo.DeleteKey(key)
+		r.state.signalWork()
+	}
 }
 
 // record records a change unless it precedes the initial list. Recording such a
@@ -218,24 +238,7 @@ func (r *reflector[K, V]) Replace(objs []V) {
 func (r *reflector[K, V]) record(typ DeltaType, obj V) {
 	if r.hasListed.Load() {
 		r.fifo.record(typ, obj)
-		r.afterWrite()
-	}
-}
-
-// afterWrite wakes the process loop. The first write of a call counts as its
-// list, whichever method made it, because a Source may resume an earlier watch.
-func (r *reflector[K, V]) afterWrite() {
-	r.state.signalWork()
-
-	r.mu.Lock()
-	first := r.firstWriteAt == 0
-	if first {
-		r.firstWriteAt = now()
-	}
-	r.mu.Unlock()
-
-	if first {
-		r.reportSuccess()
+		r.state.signalWork()
 	}
 }
 

@@ -8,14 +8,20 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 )
 
 // A Runner processes the items of a queue with a pool of workers, and retries
-// those that fail. It requires Queue and either Process or ProcessBatch. Call
-// [Runner.Run] in a service, or [Runner.RunUntilIdle] for a finite job.
+// those that fail. It requires Queue and either Process or ProcessBatch. There
+// are three ways to run it:
+//
+//   - [Runner.RunUntilIdle], for a job whose items are already in the queue.
+//   - [Runner.RunWhile], for a job that streams its input, or a service that
+//     must finish what it has accepted.
+//   - [Runner.Run], for a controller, which rediscovers its work at each start.
 //
 // A call is one invocation of Process or ProcessBatch. It makes one attempt on
 // each item that it is given.
@@ -39,17 +45,32 @@ type Runner[T comparable] struct {
 	Process func(context.Context, T) error
 
 	// ProcessBatch may be set instead of Process. It receives the items that
-	// are ready, up to BatchSize, and may keep or modify the slice. A Runner
-	// never waits for a batch to fill.
+	// are ready, up to BatchSize, and may keep or modify the slice.
 	//
 	// To report a result per item, return an [ItemErrors]. Any other error
-	// applies to every item of the batch. If the backend is down, return
-	// [RetryAfter] so that the outage does not count toward MaxAttempts.
+	// applies to every item of the batch. One bad item may be the cause, so
+	// after an ordinary error or a panic the batch is bisected: its items are
+	// retried in batches of half the size, and alone for their last attempt.
+	// Unless MaxAttempts is one, such an error discards only an item that was
+	// alone, even if that takes one attempt more.
+	//
+	// If the backend is down, return [RetryAfter], which keeps the batch whole
+	// and does not count toward MaxAttempts.
 	ProcessBatch func(context.Context, []T) error
 
 	// BatchSize is the maximum number of items in a batch. It must be positive
 	// if ProcessBatch is set, and is otherwise unused.
 	BatchSize int
+
+	// BatchWait is the longest that a ready item waits for its batch to fill.
+	// It waits in the queue, where it can still be deduplicated or canceled.
+	// Zero or less means that a worker takes whatever is ready. BatchWait is
+	// unused without ProcessBatch.
+	//
+	// A batch starts early once BatchSize items are ready, or if the queue's
+	// Capacity keeps it from growing. There is no wait during RunUntilIdle,
+	// Drain or the end of RunWhile, or after a shutdown.
+	BatchWait time.Duration
 
 	// Workers is the maximum number of concurrent calls to Process or
 	// ProcessBatch. Zero means one.
@@ -57,6 +78,10 @@ type Runner[T comparable] struct {
 
 	// MaxAttempts is the number of consecutive failures after which an item is
 	// discarded. Zero means that items are retried until they succeed.
+	//
+	// An outage uses up the attempts of all items at once, so choose a limit
+	// that outlasts it. With the default backoff, 5 attempts last at least 7
+	// seconds, 20 at least 7 minutes, and each further one adds 30 seconds.
 	//
 	// A discarded item that is added again starts with no failures, but is not
 	// attempted until at least one second after the discard.
@@ -75,7 +100,11 @@ type Runner[T comparable] struct {
 	// RateLimit, if non-nil, limits the rate of calls across all workers. Each
 	// call takes one token, whether it is a first attempt, a retry or a batch.
 	// Items stay in the queue until the token is available, and the wait does
-	// not count toward Timeout.
+	// not count toward Timeout. A change to the limit takes effect within a
+	// second, or at the next call if the limiter is shared.
+	//
+	// Timers are only precise to about a millisecond, so above 100 calls per
+	// second, use a burst of at least a hundredth of the rate.
 	RateLimit *rate.Limiter
 
 	// Informers are started with the Runner and stopped after its last call has
@@ -83,19 +112,114 @@ type Runner[T comparable] struct {
 	// informer between Runners, leave it out and run it yourself.
 	Informers []Runnable
 
-	// OnFailure, if non-nil, is called after each failed attempt has been
-	// completed, so the next attempt may already have begun. It is not called
-	// for [RetryAfter], and it does not replace logging.
+	// OnFailure, if non-nil, is called after each failed attempt. The item is
+	// still processing, so its next attempt cannot begin until OnFailure
+	// returns. It is not called for [RetryAfter], and does not replace logging.
 	//
 	// OnFailure may be called concurrently. It may use the queue, but must not
 	// panic or wait for the queue to become idle.
 	OnFailure func(Failure[T])
 
 	// Logger receives the 1st, 2nd, 4th, 8th, ... consecutive failure or
-	// RetryAfter of an item, every panic and discard, errors during the grace
+	// RetryAfter of an item, panics, discards, errors during the grace
 	// period, and calls that run for more than a minute. Use [slog.Logger.With]
 	// to name the queue. If nil, [slog.Default] is used.
+	//
+	// A run logs each kind of message 20 times in a burst, and then once in ten
+	// seconds, along with a count of what it has suppressed. Discarded items
+	// are never suppressed, but may be named up to ten seconds late, 100 to a
+	// line.
+	//
+	// Pointers in an item are logged as addresses, since their targets may be
+	// in use. To name such an item in failures and discards, give it a String
+	// or LogValue method, which is called by the worker that holds it.
 	Logger *slog.Logger
+}
+
+// Run processes items until ctx is done. It then starts no more calls, waits
+// for those in flight, even beyond GracePeriod, and returns context.Cause(ctx).
+// Unfinished items stay in the queue, for [Queue.Remaining] or, if the queue is
+// still open, for another run.
+//
+// Cancellation is the normal way for a service to end, so it typically calls:
+//
+//	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+//	defer stop()
+//	if err := r.Run(ctx); err != nil && ctx.Err() == nil {
+//		log.Fatal(err)
+//	}
+//
+// The context of each call has the values of ctx but not its deadline. Once ctx
+// is done, an ordinary error returns the item to the queue without counting as
+// a failure, unless the call exceeded its Timeout.
+//
+// If the queue is shut down, Run returns nil once nothing more can be
+// delivered. After ShutDown it does not wait for its own Informers to sync. It
+// does wait for any other pause to end, including that of a shared informer.
+//
+// Run stops early and returns an error if one of Informers fails, if a callback
+// calls [runtime.Goexit], or if RateLimit is changed to grant no tokens. It
+// panics, before starting anything, if a required field is missing, both
+// Process and ProcessBatch are set, a count is negative, or RateLimit has a
+// zero rate or burst.
+func (r *Runner[T]) Run(ctx context.Context) error {
+	p := newPool(ctx, r)
+	defer p.cancelRun(nil)
+
+	p.run(func() {
+		p.awaitShutDown(p.dequeueCtx)
+		p.awaitIdle()
+	})
+	return mask(context.Cause(p.runCtx))
+}
+
+// RunUntilIdle is like Run but also returns once the queue is idle, as defined
+// by [Queue.WaitIdle]. That includes retries, so without MaxAttempts an item
+// that keeps failing keeps it running. The queue stays open and can be reused.
+//
+// RunUntilIdle returns nil only if all work succeeded, and otherwise an
+// [*IncompleteError]. Additions scheduled by AddAfter or [RequeueAfter] stay in
+// the queue and do not count as unfinished. Nor do additions that were rejected
+// after a shutdown, which count in [Stats.Rejected].
+func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
+	p := newPool(ctx, r)
+	defer p.cancelRun(nil)
+
+	p.discards = new(discardLog[T])
+	p.run(p.awaitIdle)
+	return p.incompleteError(nil)
+}
+
+// RunWhile calls produce in a new goroutine and processes items until it
+// returns. It then ends all debounce delays, finishes the accepted work, and
+// returns what RunUntilIdle would. Everything that adds items, other than the
+// workers, should have stopped by the time produce returns.
+//
+// If produce returns an error or panics, the accepted work is still finished,
+// and the error is reported in [IncompleteError.Cause].
+//
+// Canceling ctx is the hard stop, as for Run. To stop gracefully, make produce
+// return nil instead. The context of produce is canceled if the run ends early
+// or the queue is shut down. RunWhile then waits for produce, and reports the
+// work as incomplete whatever produce returns.
+//
+// RunWhile keeps a [Failure] for each discarded item until it returns. It
+// panics as Run does, or if produce is nil.
+func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) error) error {
+	if produce == nil {
+		panic("typedqueue: nil produce function")
+	}
+	p := newPool(ctx, r)
+	defer p.cancelRun(nil)
+
+	var inputErr error
+	p.discards = new(discardLog[T])
+	p.flush = true
+	p.run(func() {
+		inputErr = p.runProducer(produce)
+		p.awaitIdle()
+	})
+	return p.incompleteError(inputErr)
 }
 
 // A Runnable is a background task that a [Runner] depends on. [Informer]
@@ -134,57 +258,6 @@ type Failure[T comparable] struct {
 	Discarded bool
 }
 
-// Run processes items until ctx is done. It then starts no more calls, waits
-// for those in flight, even beyond GracePeriod, and returns context.Cause(ctx).
-// Unfinished items stay in the queue, for [Queue.Drain] or, if the queue is
-// still open, for another run.
-//
-// Cancellation is the normal way for a service to end, so it typically calls:
-//
-//	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-//	defer stop()
-//	if err := r.Run(ctx); err != nil && ctx.Err() == nil {
-//		log.Fatal(err)
-//	}
-//
-// The context of each call has the values of ctx but not its deadline. Once ctx
-// is done, an ordinary error returns the item to the queue without counting as
-// a failure, unless the call exceeded its Timeout.
-//
-// If the queue is shut down, Run returns nil once nothing more can be
-// delivered. After ShutDown it does not wait for an informer to sync.
-//
-// Run stops early and returns an error if one of Informers fails, if a callback
-// calls [runtime.Goexit], or if RateLimit is changed to grant no tokens. It
-// panics, before starting anything, if a required field is missing, both
-// Process and ProcessBatch are set, a count is negative, or RateLimit has a
-// zero rate or burst.
-func (r *Runner[T]) Run(ctx context.Context) error {
-	p := newPool(ctx, r)
-	defer p.cancelRun(nil)
-
-	p.run()
-	return context.Cause(p.runCtx)
-}
-
-// RunUntilIdle is like Run but also returns once the queue is idle, as defined
-// by [Queue.WaitIdle]. That includes retries, so without MaxAttempts an item
-// that keeps failing keeps it running. The queue stays open and can be reused.
-//
-// RunUntilIdle returns nil only if all work succeeded, and otherwise an
-// [*IncompleteError]. Additions scheduled by AddAfter or [RequeueAfter] stay in
-// the queue and do not count as unfinished. Nor do additions that were rejected
-// after a shutdown, which count in [Stats.Rejected].
-func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
-	p := newPool(ctx, r)
-	defer p.cancelRun(nil)
-
-	p.discards = new(discardLog[T])
-	p.untilIdle = true
-	p.run()
-	return p.incompleteError()
-}
-
 // checkConfig panics if r is invalid.
 func (r *Runner[T]) checkConfig() {
 	switch {
@@ -210,18 +283,14 @@ func (r *Runner[T]) checkConfig() {
 	r.Queue.checkConfig()
 }
 
-func (r *Runner[T]) logger() *slog.Logger {
-	return cmp.Or(r.Logger, slog.Default())
-}
-
-var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
-
-// A pool is the state of one call to Run or RunUntilIdle.
+// A pool is the state of one run. It starts and stops the informers and the
+// workers; worker.go describes what those do with an item.
 type pool[T comparable] struct {
-	config    Runner[T] // a copy, with defaults filled in
-	untilIdle bool
-	discards  *discardLog[T] // nil unless untilIdle is set
-	watchdog  *watchdog[T]
+	config   Runner[T]      // a copy, with defaults filled in
+	flush    bool           // finishing the work ends debounce delays
+	discards *discardLog[T] // nil for Run
+	log      *runLog
+	watchdog *watchdog[T]
 
 	// runCtx is done when the caller cancels the run or the pool aborts it.
 	runCtx    context.Context
@@ -240,11 +309,13 @@ type pool[T comparable] struct {
 	// to the pool, which may itself be running in a call of another pool.
 	errTimeout error
 
-	// tokenSem is a semaphore, held by the one worker that is next to take a
-	// token from RateLimit.
-	tokenSem chan struct{}
+	// paceSem is a semaphore, held by the one worker that is waiting for a batch
+	// to fill or for a token.
+	paceSem chan struct{}
 
 	background sync.WaitGroup // all goroutines other than the workers
+	synced     atomic.Bool    // config.Informers have synced
+	delivered  bool           // an attempt has started; guarded by the queue's mutex
 	abortOnce  sync.Once
 
 	// These describe how the run ended. They may be read once run has returned.
@@ -261,58 +332,121 @@ func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
 		config:     *r,
 		watchdog:   newWatchdog(&r.Queue.Queue),
 		errTimeout: fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
-		tokenSem:   make(chan struct{}, 1),
+		paceSem:    make(chan struct{}, 1),
 	}
 	p.config.Workers = max(r.Workers, 1)
+	p.config.Logger = cmp.Or(r.Logger, slog.Default())
 	if r.Process != nil {
 		p.config.BatchSize = 1
+		p.config.BatchWait = 0
 	}
 
 	p.runCtx, p.cancelRun = context.WithCancelCause(ctx)
 	p.dequeueCtx, p.stopDequeuing = context.WithCancel(p.runCtx)
 	p.callCtx, p.cancelCalls = context.WithCancelCause(context.WithoutCancel(ctx))
+	p.log = newRunLog(context.WithoutCancel(ctx), p.config.Logger)
 	return p
 }
 
-// run runs the informers and workers, and returns when all have stopped. A run
-// ends in one of three ways:
+// run starts the informers and workers, calls awaitEnd, and waits for all of
+// them to stop. A run ends in one of three ways:
 //
-//   - The work is over, because the queue is shut down and empty or, for
-//     RunUntilIdle, idle. awaitEndOfRun cancels dequeueCtx and the workers exit.
+//   - The work is over. awaitEnd cancels dequeueCtx and the workers exit.
 //   - The caller cancels runCtx, and thereby dequeueCtx. Each worker exits when
 //     its call returns. callCtx is canceled after the grace period.
 //   - Something fails, such as an informer, and calls abort. That cancels runCtx
 //     with the same effect.
 //
 // In each case, the informers are stopped after the last worker has exited.
-func (p *pool[T]) run() {
-	q := p.config.Queue
-
+func (p *pool[T]) run(awaitEnd func()) {
 	// Background tasks outlive runCtx, because calls in flight may need them.
 	backgroundCtx, stopBackground := context.WithCancel(context.WithoutCancel(p.runCtx))
-	release := p.startInformers(backgroundCtx)
-	defer release()
-	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
-	p.background.Go(func() {
-		p.endedIdle = q.awaitEndOfRun(p.dequeueCtx, p.untilIdle, p.stopDequeuing)
-	})
+	resume := p.startInformers(backgroundCtx)
+	defer resume()
+
+	// See worker.waitReadyLocked.
+	context.AfterFunc(p.dequeueCtx, p.wakeWorkers)
 
 	var workers sync.WaitGroup
 	for range p.config.Workers {
-		workers.Go(newWorker(p).run)
+		w := &worker[T]{pool: p, config: &p.config, queue: p.config.Queue}
+		p.watchdog.workers = append(p.watchdog.workers, w)
+		workers.Go(w.run)
 	}
-	p.background.Go(func() { p.watchdog.run(backgroundCtx, p.logSlowCall) })
-	workers.Wait()
+	p.background.Go(func() { p.watchdog.run(backgroundCtx, p.log) })
+	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 
-	p.endedUnsynced = q.hasPrerequisites()
-	p.stopDequeuing()
+	awaitEnd()
+	workers.Wait()
+	p.endedUnsynced = p.awaitingSync()
 	stopBackground()
 	p.background.Wait()
 
 	// Log abortErr, because Run does not return it if it was canceled first.
 	if p.abortErr != nil {
-		p.config.logger().ErrorContext(backgroundCtx, "typedqueue: run aborted", "err", p.abortErr)
+		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
 	}
+	p.log.flush()
+}
+
+// awaitShutDown blocks until the queue is shut down or ctx is done.
+func (p *pool[T]) awaitShutDown(ctx context.Context) {
+	q := p.config.Queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
+}
+
+// awaitIdle blocks until the work is over or the run is canceled, and then
+// tells the workers to exit.
+func (p *pool[T]) awaitIdle() {
+	q := p.config.Queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	finished := func() bool {
+		// ShutDown ends the wait for a sync, which may never come. In contrast,
+		// the caller of ShutDownWithDrain needs the workers to stay.
+		abandoned := q.shutDownCalls > 0 && !p.synced.Load()
+		return q.idleLocked() || q.phase == phaseDrained || abandoned
+	}
+	if p.flush {
+		q.flushLocked(p.dequeueCtx, finished)
+	} else {
+		q.finishLocked(p.dequeueCtx, finished)
+	}
+
+	// The queue is still locked, so no worker can take an item that is added
+	// after it became idle.
+	p.stopDequeuing()
+	p.endedIdle = q.phase == phaseOpen && q.idleLocked()
+}
+
+// wakeWorkers makes the waiting workers notice that dequeueCtx is done.
+func (p *pool[T]) wakeWorkers() {
+	q := p.config.Queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.getters.broadcast()
+}
+
+// runProducer calls produce, and returns an error unless it ran to completion.
+func (p *pool[T]) runProducer(produce func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(p.runCtx)
+	defer cancel(nil)
+	p.background.Go(func() {
+		p.awaitShutDown(ctx)
+		cancel(ErrShutDown)
+	})
+
+	err := callIsolated(func() error { return produce(ctx) })
+	if p.config.Queue.ShuttingDown() {
+		cancel(ErrShutDown) // the goroutine above may not have run yet
+	}
+	if err == nil || err == ctx.Err() {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 // abort ends the run because of err. Only the first call has an effect.
@@ -334,24 +468,25 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
-	cause := classify(context.Cause(p.runCtx))
-	p.cancelCalls(cause.maskedErr())
+	p.cancelCalls(mask(context.Cause(p.runCtx)))
 }
 
-// startInformers runs the informers until ctx is done. The queue delivers
-// nothing until all of them have synced or release is called.
-func (p *pool[T]) startInformers(ctx context.Context) (release func()) {
-	release = func() {}
-	if len(p.config.Informers) > 0 {
-		release = p.config.Queue.addPrerequisite()
+// startInformers runs the informers until ctx is done. It pauses the queue until
+// all of them have synced or resume is called.
+func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
+	if len(p.config.Informers) == 0 {
+		p.synced.Store(true)
+		p.background.Go(func() { p.warnOfMissingInformer(ctx) })
+		return func() {}
 	}
 
+	resume = p.config.Queue.Pause()
 	for _, informer := range p.config.Informers {
 		p.goSupervised(func() error { return runInformer(ctx, informer) })
 	}
 	p.goSupervised(func() error {
 		for _, informer := range p.config.Informers {
-			err := informer.WaitSynced(ctx)
+			err := awaitSync(ctx, informer)
 			if ctx.Err() != nil {
 				return nil // the run is over, so we stopped waiting
 			}
@@ -359,12 +494,15 @@ func (p *pool[T]) startInformers(ctx context.Context) (release func()) {
 				return err
 			}
 		}
-		release()
+		p.synced.Store(true)
+		resume()
 		p.warnOfMissingInformer(ctx)
 		return nil
 	})
-	return release
+	return resume
 }
+
+var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
 
 // runInformer runs informer. It returns nil only if that stops because of ctx.
 func runInformer(ctx context.Context, informer Runnable) error {
@@ -376,82 +514,69 @@ func runInformer(ctx context.Context, informer Runnable) error {
 	return cmp.Or(err, errInformerStopped)
 }
 
-// warnOfMissingInformer logs if the queue keeps waiting although the Runner's
-// own informers have synced. An informer that feeds the queue but was never
-// started would otherwise stall the program without a trace.
-func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
-	if sleep(ctx, slowThreshold) && p.config.Queue.hasPrerequisites() {
-		p.config.logger().WarnContext(ctx,
-			"typedqueue: still waiting for an informer that is not in Runner.Informers")
+// awaitSync calls informer.WaitSynced. Until its Run has begun, an Informer
+// still reports the failure of its previous run, so awaitSync then asks again.
+// If the failure is that of this run, runInformer reports it.
+func awaitSync(ctx context.Context, informer Runnable) error {
+	const retryInterval = 10 * time.Millisecond
+	for {
+		err := informer.WaitSynced(ctx)
+		if !errors.Is(err, errInformerFailed) || !sleep(ctx, retryInterval) {
+			return err
+		}
 	}
 }
 
-// goSupervised runs task in the background, and aborts the run if it returns an
-// error, panics or calls runtime.Goexit.
+// warnOfMissingInformer logs if the queue stays paused although the Runner's
+// own informers have synced. An informer that feeds the queue but was never
+// started would otherwise stall the program without a trace.
+func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
+	if sleep(ctx, slowThreshold) && p.awaitingSync() {
+		p.log.log(slog.LevelWarn,
+			"typedqueue: queue is still paused, perhaps by an informer that is not in Runner.Informers")
+	}
+}
+
+// awaitingSync reports whether the queue is paused and has delivered nothing to
+// this run, as it is until every informer that feeds it has synced.
+func (p *pool[T]) awaitingSync() bool {
+	q := p.config.Queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.pauses > 0 && !p.delivered
+}
+
+// goSupervised runs task in the background, and aborts the run if it fails.
 func (p *pool[T]) goSupervised(task func() error) {
 	p.background.Go(func() {
-		err := errGoexit // unless task returns or panics
-		defer func() {
-			if err != nil {
-				p.abort(err)
-			}
-		}()
-		if panicErr := catchPanic(func() { err = task() }); panicErr != nil {
-			err = panicErr
+		if err := callIsolated(task); err != nil {
+			p.abort(err)
 		}
 	})
 }
 
-// incompleteError returns the result of RunUntilIdle.
-func (p *pool[T]) incompleteError() error {
+// incompleteError returns the result of RunUntilIdle or RunWhile. inputErr is
+// why the input was cut short, if it was.
+func (p *pool[T]) incompleteError(inputErr error) error {
 	e := &IncompleteError[T]{Failed: p.discards.failures(), Cause: p.abortErr}
 
 	// Items that were added after the queue became idle belong to the next run.
 	if !p.endedIdle {
-		e.Remaining = p.config.Queue.remaining()
+		e.Remaining = p.config.Queue.Remaining()
 
 		// Before the initial sync, an empty queue does not mean there is no work.
 		if len(e.Remaining) > 0 || p.endedUnsynced {
 			e.Cause = cmp.Or(p.abortErr, context.Cause(p.runCtx), ErrShutDown)
 		}
 	}
+	if errors.Is(inputErr, e.Cause) {
+		e.Cause = inputErr
+	} else {
+		e.Cause = joinErrors(inputErr, e.Cause)
+	}
 
 	if len(e.Failed) == 0 && e.Cause == nil {
 		return nil
 	}
 	return e
-}
-
-// A discardLog holds the items that were discarded and have not succeeded since.
-// The zero value is empty.
-type discardLog[T comparable] struct {
-	byItem  shrinkingMap[T, discard[T]]
-	lastSeq int
-}
-
-type discard[T comparable] struct {
-	failure Failure[T]
-	seq     int // order of completion
-}
-
-// update records the end of an attempt that was not canceled.
-func (l *discardLog[T]) update(a *attempt[T]) {
-	switch {
-	case a.succeeded():
-		l.byItem.delete(a.item)
-	case a.decision.action == actionDiscard:
-		l.lastSeq++
-		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
-	}
-}
-
-// failures returns the last failure of each item, oldest first.
-func (l *discardLog[T]) failures() []Failure[T] {
-	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
-
-	var failures []Failure[T]
-	for _, d := range slices.SortedFunc(l.byItem.values(), bySeq) {
-		failures = append(failures, d.failure)
-	}
-	return failures
 }

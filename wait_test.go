@@ -144,7 +144,7 @@ func TestTimerReleasesLockBetweenBatches(t *testing.T) {
 		fired := make(chan struct{}, 1)
 		q.timer.reset(never)
 		q.timer = newDeadlineTimer(func() { fired <- struct{}{} })
-		q.timer.reset(q.deadlines.next())
+		q.timer.reset(q.nextDeadlineLocked())
 
 		for _, want := range []int{maxExpirations, 2 * maxExpirations, numItems} {
 			<-fired

@@ -4,113 +4,123 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"time"
+
+	"golang.org/x/time/rate"
 )
 
-var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants tokens")
+// A worker takes each item through five steps, which correspond to those of a
+// hand-written worker loop:
+//
+//	start    Get
+//	process  call Process, and classify its error
+//	settle   Forget or AddRateLimited; see attempt.go
+//	report   log, and call OnDone and OnFailure
+//	release  Done
+//
+// The worker holds the item throughout, so no other worker can be using it
+// during the report. Usually there is nothing to report, and the worker settles,
+// releases and starts the next item in one critical section.
 
 // A worker is one goroutine of a pool. It treats a call to Process as a batch
 // of one.
 type worker[T comparable] struct {
-	pool     *pool[T]
-	config   *Runner[T]
-	consumer *consumer[T]
-}
+	pool   *pool[T]
+	config *Runner[T]
+	queue  *RateLimitingQueue[T]
+	waiter waiter // the worker's place among the queue's getters
 
-func newWorker[T comparable](p *pool[T]) *worker[T] {
-	return &worker[T]{pool: p, config: &p.config, consumer: newConsumer(p)}
+	// batch holds the attempts in flight, of which the first numSettled have
+	// been settled. It is resized only with the queue locked, because the
+	// watchdog reads it.
+	batch      []attempt[T]
+	numSettled int
+
+	// slowAfter is when batch becomes slow. It is zero until the watchdog has
+	// seen the batch, and never once it has logged it. The queue's mutex
+	// guards it.
+	slowAfter instant
 }
 
 // run processes items until the run ends.
 func (w *worker[T]) run() {
-	loop := w.loop
-	if w.config.RateLimit != nil {
-		loop = w.loopWithRateLimit
-	}
-	runWithGoexitCleanup(loop, w.handleGoexit)
+	w.waiter.cond.L = &w.queue.mu
+	runWithGoexitCleanup(w.loop, w.handleGoexit)
 }
 
-// loop processes batches as fast as they become ready.
 func (w *worker[T]) loop() {
-	for {
-		switch toReport, batch := w.consumer.next(); {
-		case len(toReport) > 0:
-			w.report(toReport)
-		case len(batch) > 0:
-			w.process(batch)
-		default:
-			return
+	for w.next() {
+		w.process(w.batch)
+		if w.needsReport() {
+			w.settle()
+			w.report()
 		}
 	}
 }
 
-// loopWithRateLimit is like loop but takes a token before each batch.
-func (w *worker[T]) loopWithRateLimit() {
-	for {
-		batch := w.startWithToken()
-		if len(batch) == 0 {
-			return
-		}
-		w.process(batch)
-		w.completeAndReport()
+// next releases the current batch, if any, and blocks until it has started
+// another. It reports false if the run is over.
+func (w *worker[T]) next() bool {
+	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
+		w.release()
+		return w.startPaced()
 	}
-}
 
-// completeAndReport ends the current batch without starting another.
-func (w *worker[T]) completeAndReport() {
-	if toReport := w.consumer.complete(); len(toReport) > 0 {
-		defer w.consumer.endReport()
-		w.report(toReport)
-	}
-}
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
 
-// handleGoexit aborts the run after a callback has called runtime.Goexit, and
-// returns the worker's items to the queue.
-func (w *worker[T]) handleGoexit() {
-	w.pool.abort(errGoexit)
-	markInterrupted(w.consumer.batch)
-	w.completeAndReport()
-}
-
-// startWithToken waits for a ready item and a token, and starts a batch.
-//
-// It takes the token only once an item is ready, and one worker at a time.
-// Otherwise waiting workers would each hold a token and later spend them all at
-// once. It dequeues last, so that a waiting item can still be deduplicated,
-// canceled or overtaken.
-func (w *worker[T]) startWithToken() []attempt[T] {
-	w.pool.tokenSem <- struct{}{}
-	defer func() { <-w.pool.tokenSem }()
-
-	for w.consumer.waitReady() && w.waitToken() {
-		if batch := w.consumer.tryStart(); len(batch) > 0 {
-			return batch
-		}
-		// The item has gone. Forfeit the token rather than block holding it.
-	}
-	return nil
-}
-
-// waitToken waits for a token and reports whether it got one. It does not use
-// RateLimit.Wait, which gives up early if the context has a deadline.
-func (w *worker[T]) waitToken() bool {
-	token := w.config.RateLimit.Reserve()
-	delay := token.Delay()
-	if !token.OK() || w.config.RateLimit.Limit() <= 0 {
-		token.Cancel()
-		w.pool.abort(errNoTokens)
+	w.releaseLocked()
+	if !w.waitReadyLocked() {
 		return false
 	}
-	if delay > 0 && !sleep(w.pool.dequeueCtx, delay) {
-		token.Cancel()
-		return false
-	}
+	w.startLocked()
 	return true
+}
+
+// waitReadyLocked blocks until an item is ready, releasing the mutex while it
+// waits. It reports false if the run is over.
+func (w *worker[T]) waitReadyLocked() bool {
+	q := w.queue
+	for w.pool.dequeueCtx.Err() == nil && !q.exhaustedLocked() {
+		if q.canGetLocked() {
+			return true
+		}
+
+		// Watching the context on each wait would be costly, so the pool wakes
+		// all getters when it is done.
+		q.getters.add(&w.waiter)
+		w.waiter.cond.Wait()
+	}
+	return false
+}
+
+// startLocked starts attempts on ready items until the batch is full. An item
+// that is being bisected lowers the size of any batch that it joins. The caller
+// must have checked canGetLocked.
+func (w *worker[T]) startLocked() {
+	q := w.queue
+	size := w.config.BatchSize
+	for {
+		e, waited := q.getLocked()
+		e.runnerOwned = true
+		w.batch = append(w.batch, attempt[T]{item: e.item, entry: e, waited: waited})
+
+		size = min(size, e.batchLimit())
+		n := len(w.batch)
+		if n == size || !q.canGetLocked() || q.ready.peek().batchLimit() <= n {
+			break
+		}
+	}
+
+	w.slowAfter = 0
+	w.pool.delivered = true
+	w.pool.watchdog.armLocked()
 }
 
 // process makes one call for batch. If the call returns an error or panics,
 // process records that in the attempts, whose results are otherwise successes.
 func (w *worker[T]) process(batch []attempt[T]) {
-	if onGet := w.config.Queue.OnGet; onGet != nil {
+	if onGet := w.queue.OnGet; onGet != nil {
 		for _, a := range batch {
 			onGet(a.item, a.waited)
 		}
@@ -149,40 +159,6 @@ func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) (panicErr erro
 	return nil
 }
 
-// report logs the completed attempts and passes them to the callbacks.
-func (w *worker[T]) report(completed []attempt[T]) {
-	w.logCompleted(completed)
-	for i := range completed {
-		a := &completed[i]
-		if w.config.Queue.OnDone != nil {
-			w.config.Queue.OnDone(a.item, a.worked)
-		}
-		if a.succeeded() {
-			continue
-		}
-		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
-		if failed && w.config.OnFailure != nil {
-			w.config.OnFailure(a.failure())
-		}
-	}
-}
-
-// itemsOf returns the items of batch in a new slice.
-func itemsOf[T comparable](batch []attempt[T]) []T {
-	items := make([]T, len(batch))
-	for i := range items {
-		items[i] = batch[i].item
-	}
-	return items
-}
-
-// markInterrupted makes the items of batch return to the queue without a failure.
-func markInterrupted[T comparable](batch []attempt[T]) {
-	for i := range batch {
-		batch[i].outcome = &outcome{result: result{kind: resultInterrupted}}
-	}
-}
-
 // setResults sets the results for a call with context ctx that returned err.
 func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err error) {
 	batchErr := err // the part of err that applies to every item
@@ -190,7 +166,7 @@ func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err erro
 	if w.config.ProcessBatch != nil {
 		itemErrs = make(ItemErrors[T])
 		_, batchErr = extractItemErrors(itemErrs, err)
-		w.logStrayErrors(batch, itemErrs)
+		logStrayErrors(w.pool.log, batch, itemErrs)
 	}
 
 	endedAt := now()
@@ -198,17 +174,18 @@ func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err erro
 	timedOut := context.Cause(ctx) == w.pool.errTimeout
 	interrupted := stopping && !timedOut
 	batchResult := w.classifyCall(batchErr, interrupted)
-	batchJitter := rand.Float64()
+	jitter := rand.Float64()
 
 	for i := range batch {
 		a := &batch[i]
-		a.outcome = &outcome{endedAt: endedAt, stopping: stopping}
+		a.outcome = &outcome{endedAt: endedAt, jitter: jitter, stopping: stopping}
+		if batchResult.kind == resultFailure {
+			a.suspects = len(batch)
+		}
 		if itemErr := itemErrs[a.item]; itemErr != nil {
 			a.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
-			a.jitter = rand.Float64()
 		} else {
 			a.result = batchResult
-			a.jitter = batchJitter
 			a.batchWide = true
 		}
 	}
@@ -241,4 +218,186 @@ func (w *worker[T]) causedByCancellation(err error) bool {
 		}
 	}
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(w.pool.runCtx))
+}
+
+// settle records the results of the batch in the queue.
+func (w *worker[T]) settle() {
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
+	w.settleLocked()
+}
+
+func (w *worker[T]) settleLocked() {
+	for ; w.numSettled < len(w.batch); w.numSettled++ {
+		a := &w.batch[w.numSettled]
+		a.worked = w.queue.ageLocked(a.entry)
+		if a.entry.canceled {
+			continue
+		}
+
+		w.queue.settleLocked(a, w.config.MaxAttempts)
+		if w.pool.discards != nil {
+			w.pool.discards.update(a)
+		}
+	}
+}
+
+// needsReport reports whether the batch concerns the log or a callback.
+func (w *worker[T]) needsReport() bool {
+	for i := range w.batch {
+		if !w.batch[i].succeeded() {
+			return true
+		}
+	}
+	return w.queue.OnDone != nil
+}
+
+// report logs the settled batch and passes it to the callbacks.
+func (w *worker[T]) report() {
+	logAttempts(w.pool.log, w.batch)
+	for i := range w.batch {
+		a := &w.batch[i]
+		if w.queue.OnDone != nil {
+			w.queue.OnDone(a.item, a.worked)
+		}
+		if a.failed() && w.config.OnFailure != nil {
+			w.config.OnFailure(a.failure())
+		}
+	}
+}
+
+// release settles the batch, unless that has been done, and ends its attempts.
+func (w *worker[T]) release() {
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
+	w.releaseLocked()
+}
+
+func (w *worker[T]) releaseLocked() {
+	w.settleLocked()
+	for i := range w.batch {
+		w.queue.doneLocked(w.batch[i].entry)
+	}
+	w.batch = resetSlice(w.batch)
+	w.numSettled = 0
+}
+
+// handleGoexit aborts the run after a callback has called runtime.Goexit, and
+// returns the worker's unsettled items to the queue.
+func (w *worker[T]) handleGoexit() {
+	w.pool.abort(errGoexit)
+	defer w.release()
+
+	if unsettled := w.batch[w.numSettled:]; len(unsettled) > 0 {
+		markInterrupted(unsettled)
+		w.settle()
+		w.report()
+	}
+}
+
+// startPaced starts a batch as soon as BatchWait and RateLimit allow. It reports
+// false if the run is over.
+//
+// Only one worker waits at a time. Otherwise idle workers would split a batch,
+// or each hold a token and later spend them all at once. It dequeues last, so
+// that a waiting item can still be deduplicated, canceled or overtaken.
+func (w *worker[T]) startPaced() bool {
+	w.pool.paceSem <- struct{}{}
+	defer func() { <-w.pool.paceSem }()
+
+	for w.waitBatch() && w.waitToken() {
+		if w.tryStart() {
+			return true
+		}
+		// The items have gone. Forfeit the token rather than block holding it.
+	}
+	return false
+}
+
+// waitBatch blocks until a batch is due. It reports false if the run is over.
+func (w *worker[T]) waitBatch() bool {
+	q := w.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if w.config.BatchWait > 0 {
+		q.ready.startTiming()
+	}
+	for w.waitReadyLocked() {
+		q.wakeGetterLocked() // we take no item yet, so pass the signal on
+
+		wait := now().until(q.ready.nonEmptySince.add(w.config.BatchWait))
+		if wait == 0 || w.batchCompleteLocked() {
+			return true
+		}
+		ctx, cancel := context.WithTimeout(w.pool.dequeueCtx, wait)
+		q.batchWaiters.waitUntil(ctx, &q.mu, w.batchCompleteLocked)
+		cancel()
+	}
+	return false
+}
+
+// batchCompleteLocked reports whether there is no point in waiting for more
+// items to become ready.
+func (w *worker[T]) batchCompleteLocked() bool {
+	q := w.queue
+	finishing := q.finishers > 0 || q.phase != phaseOpen
+	producersBlocked := q.fullLocked() && q.processing.len == 0
+	return q.ready.len >= w.config.BatchSize || finishing || producersBlocked
+}
+
+var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants tokens")
+
+// waitToken waits for a token, if there is a RateLimit. It reports false if the
+// run is over. It does not use RateLimit.Wait, which gives up early if the
+// context has a deadline.
+func (w *worker[T]) waitToken() bool {
+	limiter := w.config.RateLimit
+	if limiter == nil {
+		return true
+	}
+	for !shouldReserve(limiter) {
+		if !sleep(w.pool.dequeueCtx, reserveAhead) {
+			return false
+		}
+	}
+
+	token := limiter.Reserve()
+	delay := token.Delay()
+	if !token.OK() || limiter.Limit() <= 0 {
+		token.Cancel()
+		w.pool.abort(errNoTokens)
+		return false
+	}
+	if delay > 0 && !sleep(w.pool.dequeueCtx, delay) {
+		token.Cancel()
+		return false
+	}
+	return true
+}
+
+// reserveAhead is how long before it is available a token is reserved.
+const reserveAhead = time.Second
+
+// shouldReserve reports whether it is time to reserve a token. A reservation
+// ignores later changes to the limit, so it is best made late. But if other
+// users of limiter hold reservations, we must queue behind them or starve.
+func shouldReserve(limiter *rate.Limiter) bool {
+	const roundingError = 0.001
+	tokens := limiter.Tokens()
+	availableSoon := tokens+float64(limiter.Limit())*reserveAhead.Seconds() >= 1
+	contended := tokens < -roundingError
+	return availableSoon || contended || !grantsTokens(limiter)
+}
+
+// tryStart starts a batch if an item is ready, and reports whether it did.
+func (w *worker[T]) tryStart() bool {
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
+
+	if w.pool.dequeueCtx.Err() != nil || !w.queue.canGetLocked() {
+		return false
+	}
+	w.startLocked()
+	return true
 }

@@ -58,7 +58,7 @@ var statsMetrics = []statsMetric{
 		"Additions that caused no further attempt.",
 		func(s typedqueue.Stats) float64 { return float64(s.Deduplicated) }),
 	counter("workqueue_rejected_total",
-		"Additions that a shutdown prevented.",
+		"Additions that a shutdown or a full queue prevented.",
 		func(s typedqueue.Stats) float64 { return float64(s.Rejected) }),
 	counter("workqueue_completed_total",
 		"Attempts that have ended, whatever their result.",
