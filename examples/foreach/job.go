@@ -58,7 +58,7 @@ func (j *job) run(ctx context.Context) (ok bool) {
 	}
 
 	// A Runner that is interrupted leaves unfinished items in the queue.
-	allDone := j.progress.finish(j.queue.Drain(ctx))
+	allDone := j.progress.finish(j.queue.Remaining())
 	return allDone && j.tree.unreadable.Len() == 0
 }
 

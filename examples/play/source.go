@@ -15,7 +15,7 @@ import (
 )
 
 // queueFiles are the files of package typedqueue that events link to.
-var queueFiles = []string{"queue.go", "delaying.go", "ratelimit.go", "shutdown.go"}
+var queueFiles = []string{"queue.go", "delaying.go", "ratelimit.go", "lifecycle.go"}
 
 // A listing is a source file, split around one method.
 type listing struct {
