@@ -22,7 +22,10 @@ groups:
           )
         )
         or increase(workqueue_discarded_total[10m]) >= 10
-        or (workqueue_discarded_total >= 10 and workqueue_succeeded_total == 0)
+        or (
+          workqueue_discarded_total >= 10 and workqueue_succeeded_total == 0
+          unless workqueue_discarded_total offset 10m
+        )
       )
       and workqueue_paused == 0
       unless (

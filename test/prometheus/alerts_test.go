@@ -89,6 +89,16 @@ func TestBadItemOnIdleQueueIsOnlyAWarning(t *testing.T) {
 	}
 }
 
+func TestDiscardWarningLastsAnHour(t *testing.T) {
+	const discardAt = 90 * time.Minute
+	start := func(t *testing.T, q *queue) {
+		q.AddAfter("bad", discardAt)
+		startRunner(t, q, func(string) error { return typedqueue.Terminal(errUnavailable) })
+	}
+	record(t, discardAt+58*time.Minute, start).check(t, firing, "WorkQueueItemsDiscarded")
+	record(t, discardAt+62*time.Minute, start).check(t, firing)
+}
+
 func TestAlertsDiagnoseQueues(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -161,6 +171,18 @@ func TestAlertsDiagnoseQueues(t *testing.T) {
 			start: busy(typedqueue.RetryAfter(30*time.Second, nil)),
 			after: 70 * time.Minute,
 			want:  []string{"WorkQueueItemsPostponed"},
+		},
+		{
+			name: "the only item is resubmitted and discarded again and again",
+			start: func(t *testing.T, q *queue) {
+				q.Add("bad")
+				startRunner(t, q, func(item string) error {
+					q.AddAfter(item, 2*time.Minute)
+					return typedqueue.Terminal(errUnavailable)
+				})
+			},
+			after: 30 * time.Minute,
+			want:  []string{"WorkQueueItemsDiscarded"},
 		},
 		{
 			name:  "discard before the first scrape",
