@@ -127,7 +127,12 @@ func recordIncidentLog(t *testing.T) string {
 			}
 		})
 
+		// Enough items fail later on for some of their lines to be suppressed.
 		var q queue
+		for i := range 100 {
+			q.AddAfter(strconv.Itoa(i), 8*time.Minute)
+		}
+
 		informer := typedqueue.NewInformer(func(item string) string { return item }, source)
 		informer.Interval = time.Minute
 		informer.Logger = logger
