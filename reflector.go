@@ -178,20 +178,23 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 // warnOfSlowList logs if the Source delivers no list for longer than
 // slowThreshold, unless stop is called first.
 func (r *reflector[K, V]) warnOfSlowList(ctx context.Context) (stop func()) {
-	stopped := false // guarded by r.mu
-	timer := time.AfterFunc(slowThreshold+time.Nanosecond, func() {
+	// A time.AfterFunc could keep the Informer reachable even after Stop.
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if !sleep(ctx, slowThreshold+time.Nanosecond) {
+			return
+		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if !stopped && r.listedAt == 0 {
+		if r.listedAt == 0 {
 			r.logger.WarnContext(ctx, "typedqueue: source has not delivered its list", "after", slowThreshold)
 		}
 	})
 
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		stopped = true
-		timer.Stop()
+		cancel()
+		wg.Wait()
 	}
 }
 
