@@ -189,14 +189,13 @@ func TestOnlyCancelAndRetryOnAddShortenRunnerBackoff(t *testing.T) {
 	}
 }
 
-func TestRunnerKeepsPriorityForNextAttempt(t *testing.T) {
+func TestRunnerKeepsPriorityUntilSuccess(t *testing.T) {
 	tests := []struct {
 		name   string
 		result error
 	}{
 		{name: "ordinary error", result: errTest},
 		{name: "RetryAfter", result: RetryAfter(time.Second, nil)},
-		{name: "RequeueAfter", result: RequeueAfter(time.Second)},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
@@ -207,6 +206,29 @@ func TestRunnerKeepsPriorityForNextAttempt(t *testing.T) {
 
 			runToSuccess(t, r)
 			checkEqual(t, "items", backend.args, []string{"urgent", "a", "urgent", "b"})
+		})
+	}
+}
+
+// The items overload the worker, and half of them start out urgent.
+func TestRequeueAfterDoesNotKeepPriority(t *testing.T) {
+	const numItems, rounds = 200, 18
+	for _, period := range []time.Duration{0, time.Minute} {
+		runInBubble(t, period.String(), func(t *testing.T) {
+			r := newTestRunner[int]()
+			for item := range numItems {
+				r.Queue.AddWithPriority(item, item%2)
+			}
+			var attempts [2]int
+			r.Process = func(_ context.Context, item int) error {
+				attempts[item%2]++
+				time.Sleep(time.Second)
+				return RequeueAfter(period)
+			}
+
+			runAndStopAfter(t, r, numItems*rounds*time.Second-time.Millisecond)
+			const half = numItems * rounds / 2
+			checkEqual(t, "attempts by initial priority", attempts, [2]int{half, half})
 		})
 	}
 }
@@ -500,7 +522,7 @@ func TestRetryInIsTheActualWait(t *testing.T) {
 	}
 }
 
-func TestOnFailureRunsAfterAttemptIsCompleted(t *testing.T) {
+func TestOnFailureRunsWhileItemIsProcessing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := fakeBackend[string]{results: []error{errTest}}
 		r := newTestRunner("a")
@@ -509,12 +531,12 @@ func TestOnFailureRunsAfterAttemptIsCompleted(t *testing.T) {
 		var stats Stats
 		r.OnFailure = func(Failure[string]) {
 			stats = r.Queue.Stats()
-			time.Sleep(time.Minute) // must not delay the retry
+			time.Sleep(time.Minute) // outlasts the backoff
 		}
 
 		runToSuccess(t, r)
-		want := Stats{Delayed: 1, Failing: 1, Adds: 2, Completed: 1, Retries: 1}
+		want := Stats{Processing: 1, Failing: 1, Adds: 2, Retries: 1}
 		checkEqual(t, "Stats in OnFailure", stats, want)
-		checkEqual(t, "call times", backend.starts, atSeconds(0, 1))
+		checkEqual(t, "call times", backend.starts, atSeconds(0, 60))
 	})
 }

@@ -172,16 +172,19 @@ func TestDeltaFIFOIgnoresDeletionOfUnknownObject(t *testing.T) {
 	checkPops(t, q, revisionDeltas{added(a1), deleted(a1)})
 }
 
-func TestDeltaFIFOWithoutKnownObjectsForgetsPoppedKeys(t *testing.T) {
+func TestDeltaFIFOWithoutKnownObjectsRecordsOnlyExplicitDelete(t *testing.T) {
 	q := NewDeltaFIFO(revisionKey)
 	q.Add(a1)
 	popWith(q, returning(nil))
 
-	q.Delete(a1)
 	q.DeleteKey("a")
 	q.Replace(nil)
 	q.Resync()
 	checkPops(t, q)
+
+	q.Delete(a2)
+	q.Delete(b1)
+	checkPops(t, q, revisionDeltas{deleted(a2)}, revisionDeltas{deleted(b1)})
 }
 
 func TestDeltaFIFOTombstonesHoldLastKnownState(t *testing.T) {

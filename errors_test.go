@@ -346,7 +346,7 @@ func TestItemErrorsOfNestedRunnerDoNotApplyToOuterBatch(t *testing.T) {
 		outer.BatchSize = 2
 
 		runToSuccess(t, outer)
-		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a"}, {"b"}})
 	})
 }
 
@@ -359,7 +359,7 @@ func TestErrorThatEmbedsEmptyItemErrorsIsAFailure(t *testing.T) {
 		r.ProcessBatch = backend.call
 
 		runToSuccess(t, r)
-		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}})
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a"}, {"b"}})
 	})
 }
 

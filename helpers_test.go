@@ -47,6 +47,16 @@ func checkPanics(t testing.TB, want string, f func()) {
 	}
 }
 
+// checkBetween reports an error unless low <= got <= high.
+func checkBetween[T int | time.Duration](t testing.TB, what string, got, low, high T) {
+	t.Helper()
+	if got < low || got > high {
+		t.Errorf("%s = %v, want %v to %v", what, got, low, high)
+	} else {
+		t.Logf("%s = %v", what, got)
+	}
+}
+
 // panicValue calls f and returns the value that it panics with, or nil. It uses
 // a separate goroutine, so f may also call runtime.Goexit.
 func panicValue(f func()) any {

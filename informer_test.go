@@ -28,7 +28,7 @@ func TestInformerAppliesListAndWatch(t *testing.T) {
 		sink.Update(c1)
 		sink.Add(a2)
 		sink.Delete(revision{Key: "unknown"})
-		sink.Delete(revision{Key: "b"}) // the handler gets the stored version
+		sink.Delete(b1)
 		events.check(t, onAdd(c1), onUpdate(a1, a2), onDelete(b1))
 		checkStoreContents(t, inf.Store(), a2, c1)
 	})

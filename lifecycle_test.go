@@ -200,11 +200,6 @@ func TestDrainAndWaitIdleWaitForUnfinishedWork(t *testing.T) {
 			wantIdleAt: 2 * time.Second,
 		},
 		{
-			name:       "debounced",
-			setup:      func(q queue) { q.Debounce("a", time.Minute, 0) },
-			wantIdleAt: time.Minute + time.Second,
-		},
-		{
 			name:       "in backoff",
 			setup:      func(q queue) { q.AddRateLimited("a") },
 			wantIdleAt: time.Minute + time.Second,
@@ -261,6 +256,17 @@ func TestDrainAndWaitIdleWaitForUnfinishedWork(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestWaitIdleWaitsForDebounce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.Debounce("a", time.Minute, 0)
+		go completeNext(&q)
+
+		checkErrorIs(t, "WaitIdle()", q.WaitIdle(t.Context()), nil)
+		checkEqual(t, "time of return", elapsed(), time.Minute)
+	})
 }
 
 func TestWaitIdleReturnsContextError(t *testing.T) {

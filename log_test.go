@@ -88,18 +88,20 @@ func TestRunnerLogsEveryPanic(t *testing.T) {
 
 func TestBatchLogNamesAllItemsOnlyOnDiscard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[[]int]{
+			results: []error{RetryAfter(time.Second, errDiskFull), Terminal(errDiskFull)},
+		}
 		r := newTestRunner(numberedItems(12)...)
-		r.ProcessBatch = alwaysReturn[[]int](errDiskFull)
+		r.ProcessBatch = backend.call
 		r.BatchSize = 12
-		r.MaxAttempts = 2
 		log := recordRunnerLog(r)
 
 		runAndStopAfter(t, r, time.Hour)
 		checkEqual(t, "log", log.lines(), []string{
-			`level=WARN msg="typedqueue: attempt failed" count=12 ` +
+			`level=WARN msg="typedqueue: attempt postponed" count=12 ` +
 				`items="[0 1 2 3 4 5 6 7 8 9]" err="disk full" attempt=1 retryIn=1s`,
 			`level=ERROR msg="typedqueue: item discarded" count=12 ` +
-				`items="[0 1 2 3 4 5 6 7 8 9 10 11]" err="disk full" attempt=2`,
+				`items="[0 1 2 3 4 5 6 7 8 9 10 11]" err="disk full" attempt=1`,
 		})
 	})
 }
@@ -241,7 +243,8 @@ func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
 
 		runAndStopAfter(t, r, time.Hour)
 		checkEqual(t, "log", log.lines(), []string{
-			`level=WARN msg="typedqueue: still waiting for an informer that is not in Runner.Informers"`,
+			`level=WARN msg="typedqueue: queue is still paused, ` +
+				`perhaps by an informer that is not in Runner.Informers"`,
 		})
 	})
 }

@@ -432,7 +432,6 @@ func TestHasSyncedIsTrueWithoutInitialList(t *testing.T) {
 
 func TestHasSyncedIgnoresWritesWithoutEffect(t *testing.T) {
 	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
-		q.Delete(a1)
 		q.DeleteKey("a")
 		if q.HasSynced() {
 			t.Error("HasSynced() after deleting an unknown key = true, want false")

@@ -55,13 +55,12 @@ func TestListSourceDiscardsPartialList(t *testing.T) {
 	checkStoreContents(t, s, a1, b1)
 }
 
-func TestSourceMayOmitListAfterTheFirst(t *testing.T) {
+func TestSourceThatReturnsWithoutInitialListHasFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		trace := traceSource(t, sourceCall{}, sourceCall{lists: true}, sourceCall{})
+		trace := traceSource(t, sourceCall{}, sourceCall{lists: true})
 
 		checkEqual(t, "calls to OnError", len(trace.errs), 1)
 		checkErrorIs(t, "reported error", errors.Join(trace.errs...), errNoList)
-		checkEqual(t, "delay after last call", trace.delays[2], time.Hour)
 	})
 }
 

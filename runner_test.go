@@ -401,16 +401,19 @@ func TestRunnerProcessesDirtyItemsAfterShutDown(t *testing.T) {
 	})
 }
 
-func TestRunnerWaitsForPauseAfterShutDown(t *testing.T) {
+func TestRunnerWaitsForPauseAndSharedInformerAfterShutDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var backend fakeBackend[string]
 		r := newTestRunner("a")
 		r.Process = backend.call
 		time.AfterFunc(10*time.Second, r.Queue.Pause())
+		inf := informerListingAfter(20 * time.Second)
+		inf.Feed(r.Queue)
+		go inf.Run(t.Context())
 		r.Queue.ShutDown()
 
 		runUntilShutDown(t, r)
-		checkEqual(t, "call times", backend.starts, atSeconds(10))
+		checkEqual(t, "call times", backend.starts, atSeconds(20))
 	})
 }
 
@@ -719,10 +722,6 @@ func TestRunnerCanBeStoppedBeforeInitialSync(t *testing.T) {
 			},
 		},
 		{
-			name:   "shared informer",
-			attach: func(r *Runner[string]) { informerListingAfter(time.Hour).Feed(r.Queue) },
-		},
-		{
 			name: "WaitSynced with its own error",
 			attach: func(r *Runner[string]) {
 				waitSynced := func(ctx context.Context) error {
@@ -753,6 +752,17 @@ func TestRunnerCanBeStoppedBeforeInitialSync(t *testing.T) {
 			checkIncomplete(t, err, IncompleteError[string]{Cause: errStopped})
 		})
 	}
+}
+
+func TestRunUntilIdleIsIncompleteIfSharedInformerHasNotSynced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[string]()
+		r.Process = alwaysReturn[string](nil)
+		informerListingAfter(time.Hour).Feed(r.Queue)
+
+		err := r.RunUntilIdle(stopAfter(t, time.Second))
+		checkIncomplete(t, err, IncompleteError[string]{Cause: errStopped})
+	})
 }
 
 func TestShutDownWithDrainKeepsRunnerWaitingForSync(t *testing.T) {

@@ -398,24 +398,28 @@ func TestProcessBatchMayModifyItsSlice(t *testing.T) {
 	})
 }
 
-func TestUnsuccessfulBatchStaysTogetherAndIsLoggedOnce(t *testing.T) {
+// The first two calls are unsuccessful.
+func TestFailedBatchIsBisectedAndLoggedOnce(t *testing.T) {
 	tests := []struct {
-		name   string
-		result error
-		panics bool
+		name        string
+		result      error
+		panics      bool
+		maxAttempts int
+		wantSizes   []int
 	}{
-		{name: "ordinary error", result: errTest},
-		{name: "panic", result: errTest, panics: true},
-		{name: "RetryAfter", result: RetryAfter(time.Minute, errTest)},
+		{name: "ordinary error", result: errTest, wantSizes: []int{8, 4, 4, 2, 2}},
+		{name: "panic", result: errTest, panics: true, wantSizes: []int{8, 4, 4, 2, 2}},
+		{name: "last attempt", result: errTest, maxAttempts: 3, wantSizes: []int{8, 4, 4, 1, 1, 1, 1}},
+		{name: "RetryAfter", result: RetryAfter(time.Minute, errTest), wantSizes: []int{8, 8, 8}},
 	}
 	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
-			items := numberedItems(500)
 			backend := fakeBackend[[]int]{results: []error{tt.result, tt.result}}
 			r := newTestRunner[int]()
 			r.Queue.Limiter = nil // the default backoff has jitter
 			r.Workers = 4
-			r.BatchSize = len(items)
+			r.BatchSize = 8
+			r.MaxAttempts = tt.maxAttempts
 			r.ProcessBatch = func(ctx context.Context, items []int) error {
 				err := backend.call(ctx, items)
 				if err != nil && tt.panics {
@@ -424,10 +428,10 @@ func TestUnsuccessfulBatchStaysTogetherAndIsLoggedOnce(t *testing.T) {
 				return err
 			}
 			log := recordRunnerLog(r)
-			r.Queue.AddAll(items...)
+			r.Queue.AddAll(numberedItems(r.BatchSize)...)
 
 			runToSuccess(t, r)
-			checkEqual(t, "batches", backend.args, [][]int{items, items, items})
+			checkEqual(t, "batch sizes", batchSizes(backend.args), tt.wantSizes)
 			checkEqual(t, "number of log lines", len(log.lines()), 2)
 		})
 	}
@@ -435,7 +439,10 @@ func TestUnsuccessfulBatchStaysTogetherAndIsLoggedOnce(t *testing.T) {
 
 func TestBatchCountsFailuresPerItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[[]string]{results: []error{errTest, errTest}}
+		backend := fakeBackend[[]string]{results: []error{
+			ItemErrors[string]{"old": errTest},
+			ItemErrors[string]{"old": errTest, "new": errTest},
+		}}
 		r := newTestRunner("old")
 		r.ProcessBatch = backend.call
 		r.BatchSize = 2
@@ -463,18 +470,27 @@ func TestInterruptedBatchKeepsItsSuccesses(t *testing.T) {
 	})
 }
 
-func TestItemErrorsBackOffWithIndependentJitter(t *testing.T) {
+func TestItemsThatFailInOneCallAreRetriedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		errs := ItemErrors[string]{"a": errTest, "b": errTest}
-		backend := fakeBackend[[]string]{results: []error{errs}}
-		r := newTestRunner[string]()
+		r := newTestRunner[int]()
 		r.Queue.Limiter = nil // the default backoff has jitter
-		r.ProcessBatch = backend.call
-		r.BatchSize = 2
-		r.Queue.AddAll("a", "b")
+		r.BatchSize = 500
+		calls := 0
+		r.ProcessBatch = func(_ context.Context, items []int) error {
+			calls++
+			if elapsed() >= 10*time.Second {
+				return nil
+			}
+			errs := make(ItemErrors[int])
+			for _, item := range items {
+				errs[item] = errTest
+			}
+			return errs
+		}
+		r.Queue.AddAll(numberedItems(r.BatchSize)...)
 
 		runToSuccess(t, r)
-		checkEqual(t, "number of calls", len(backend.args), 3)
+		checkBetween(t, "number of calls", calls, 5, 6)
 	})
 }
 
@@ -794,6 +810,14 @@ func TestRunEndsIfRateLimitStopsGrantingTokens(t *testing.T) {
 }
 
 // Helpers.
+
+func batchSizes[T any](batches [][]T) []int {
+	var sizes []int
+	for _, batch := range batches {
+		sizes = append(sizes, len(batch))
+	}
+	return sizes
+}
 
 // A goexitLimiter calls runtime.Goexit in When, as a fake that uses t.Fatal does.
 type goexitLimiter struct{ RateLimiter[string] }
