@@ -1,0 +1,115 @@
+// Backfill migrates a table of any size in bounded memory, and uses a circuit
+// breaker to spare the database during an outage.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"iter"
+	"log"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"example.com/typedqueue"
+	"github.com/sony/gobreaker/v2"
+)
+
+const (
+	capacity      = 1000            // rows read but not yet migrated
+	probeInterval = 5 * time.Second // between calls to a database that is down
+)
+
+// A migrateFunc migrates one row, and must be safe to repeat. It should mark
+// the error of an invalid row as Terminal: retrying many such rows would fill
+// the queue and look like an outage.
+type migrateFunc func(ctx context.Context, id int) error
+
+// backfill migrates the rows with the given IDs, and returns nil only if it has
+// read and migrated them all. It stops reading at the first error from ids, so
+// ids must do its own retries.
+//
+// Memory grows only with the number of discarded rows, which the error lists.
+func backfill(ctx context.Context, ids iter.Seq2[int, error], migrate migrateFunc) error {
+	var q typedqueue.RateLimitingQueue[int]
+	q.Capacity = capacity
+
+	r := typedqueue.Runner[int]{
+		Queue:       &q,
+		Process:     withBreaker(migrate),
+		Workers:     8,
+		Timeout:     time.Minute,
+		GracePeriod: 10 * time.Second,
+
+		// This outlasts an outage of 7 minutes even for the last row. Before
+		// that, the breaker's probes are spread over the whole queue.
+		MaxAttempts: 20,
+	}
+	return r.RunWhile(ctx, func(ctx context.Context) error {
+		for id, err := range ids {
+			if err != nil {
+				return fmt.Errorf("reading rows: %w", err)
+			}
+			if err := q.AddContext(ctx, id); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// withBreaker wraps migrate in a circuit breaker. After several consecutive
+// failures, it allows one call per probeInterval until a call succeeds.
+func withBreaker(migrate migrateFunc) migrateFunc {
+	breaker := gobreaker.NewCircuitBreaker[any](gobreaker.Settings{
+		Timeout: probeInterval,
+
+		// An invalid row says nothing about the health of the database.
+		IsExcluded: func(err error) bool {
+			var terminal *typedqueue.TerminalError
+			return errors.As(err, &terminal)
+		},
+	})
+	return func(ctx context.Context, id int) error {
+		_, err := breaker.Execute(func() (any, error) { return nil, migrate(ctx, id) })
+		if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
+			// The row was not tried, so this must not count as its failure.
+			return typedqueue.RetryAfter(probeInterval, err)
+		}
+		return err
+	}
+}
+
+var numRows = flag.Int("rows", 100_000, "number of rows in the simulated table")
+
+func main() {
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	var migrated atomic.Int64
+	migrate := func(ctx context.Context, id int) error {
+		migrated.Add(1)
+		return nil
+	}
+	if err := backfill(ctx, scan(*numRows), migrate); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("migrated", migrated.Load(), "rows")
+}
+
+// scan simulates a query that returns n row IDs. A real one should select only
+// unmigrated rows, so that an interrupted backfill can be run again.
+func scan(n int) iter.Seq2[int, error] {
+	return func(yield func(int, error) bool) {
+		for id := range n {
+			if !yield(id, nil) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+var (
+	errDown    = errors.New("connection refused")
+	errInvalid = errors.New("invalid row")
+)
+
+func Example() {
+	main()
+	// Output: migrated 100000 rows
+}
+
+func TestOutageDiscardsOnlyBadRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		var refused, migrated atomic.Int64
+		err := backfill(t.Context(), scan(10_000), func(_ context.Context, id int) error {
+			time.Sleep(10 * time.Millisecond)
+			switch {
+			case time.Since(start) < 5*time.Minute:
+				refused.Add(1)
+				return errDown
+			case id%1000 == 0:
+				return errInvalid
+			}
+			migrated.Add(1)
+			return nil
+		})
+
+		if got := len(incomplete(t, err).Failed); got != 10 {
+			t.Errorf("discarded %d rows, want 10", got)
+		}
+		if got := migrated.Load(); got != 9990 {
+			t.Errorf("migrated %d rows, want 9990", got)
+		}
+		// Up to 13 calls start before the breaker opens, and 60 probes follow.
+		if got := refused.Load(); got > 73 {
+			t.Errorf("made %d calls during the outage, want at most 73", got)
+		}
+	})
+}
+
+func TestLastRowOutlastsOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		err := backfill(t.Context(), scan(1), func(context.Context, int) error {
+			if time.Since(start) < 7*time.Minute {
+				return errDown
+			}
+			return nil
+		})
+		if err != nil {
+			t.Errorf("backfill() = %v, want nil", err)
+		}
+	})
+}
+
+func TestInvalidRowsDoNotOpenBreaker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		err := backfill(t.Context(), scan(30), func(context.Context, int) error {
+			return typedqueue.Terminal(errInvalid)
+		})
+		if got := len(incomplete(t, err).Failed); got != 30 {
+			t.Errorf("discarded %d rows, want 30", got)
+		}
+		if got := time.Since(start); got != 0 {
+			t.Errorf("backfill waited for %v, want no wait", got)
+		}
+	})
+}
+
+func TestReadingStopsAtCapacity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+		defer cancel()
+
+		err := backfill(ctx, scan(10*capacity), func(context.Context, int) error { return errDown })
+		if got := len(incomplete(t, err).Remaining); got != capacity {
+			t.Errorf("%d rows in the queue, want %d", got, capacity)
+		}
+	})
+}
+
+func TestReadErrorIsReported(t *testing.T) {
+	ids := func(yield func(int, error) bool) { yield(0, errDown) }
+	err := backfill(t.Context(), ids, func(context.Context, int) error { return nil })
+	if !errors.Is(err, errDown) {
+		t.Errorf("backfill() = %v, want %v", err, errDown)
+	}
+}
+
+func incomplete(t *testing.T, err error) *typedqueue.IncompleteError[int] {
+	t.Helper()
+	e, ok := errors.AsType[*typedqueue.IncompleteError[int]](err)
+	if !ok {
+		t.Fatalf("backfill() = %v, want an IncompleteError", err)
+	}
+	return e
+}

@@ -1,0 +1,141 @@
+// Controller reconciles the records of a DNS zone with those in a file, as a
+// Kubernetes controller reconciles actual state with desired state.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log"
+	"os"
+	"path/filepath"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+// A record is an entry in a DNS zone.
+type record struct{ Name, Address string }
+
+// A zone is the API of a DNS provider. Put and Delete must be safe to repeat.
+type zone interface {
+	List(ctx context.Context) ([]record, error)
+	Put(ctx context.Context, r record) error
+	Delete(ctx context.Context, name string) error
+}
+
+// newZoneController returns a Runner that keeps z equal to the records in a
+// JSON file, whichever of the two changes.
+func newZoneController(file string, z zone) *typedqueue.Runner[string] {
+	desired := newRecordInformer(func(context.Context) ([]record, error) {
+		return readRecords(file)
+	})
+	actual := newRecordInformer(z.List)
+
+	var q typedqueue.RateLimitingQueue[string]
+	q.RetryOnAdd = true // with Equal, every Add is a real change
+	desired.Feed(&q)
+	actual.Feed(&q)
+
+	reconcile := func(ctx context.Context, name string) error {
+		want, wanted := desired.Store().Get(name)
+		got, exists := actual.Store().Get(name)
+
+		var err error
+		switch {
+		case wanted && got != want:
+			err = z.Put(ctx, want)
+		case !wanted && exists:
+			err = z.Delete(ctx, name)
+		default:
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		// The next attempt must see this write.
+		if err := actual.Refresh(ctx); err != nil {
+			return err
+		}
+
+		// If the write was reverted before that list, the Informer saw no
+		// change and will not add the name, so check it once more.
+		return typedqueue.RequeueAfter(time.Minute)
+	}
+
+	// Without MaxAttempts, retries outlast any outage.
+	return &typedqueue.Runner[string]{
+		Queue:     &q,
+		Informers: []typedqueue.Runnable{desired, actual},
+		Process:   reconcile,
+		Workers:   4,
+		Timeout:   time.Minute,
+	}
+}
+
+func newRecordInformer(list func(context.Context) ([]record, error)) *typedqueue.Informer[string, record] {
+	inf := typedqueue.NewInformer(recordName, typedqueue.ListSource(list))
+	inf.Interval = 30 * time.Second
+	inf.Equal = func(old, new record) bool { return old == new }
+	return inf
+}
+
+func recordName(r record) string { return r.Name }
+
+// readRecords returns an error if file is missing or half written. Returning an
+// empty list instead would delete every record.
+func readRecords(file string) ([]record, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var records []record
+	if err := json.Unmarshal(data, &records); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return records, nil
+}
+
+// A memoryZone simulates the DNS provider.
+type memoryZone struct {
+	records *typedqueue.Store[string, record]
+}
+
+func (z memoryZone) List(context.Context) ([]record, error) {
+	return z.records.List(), nil
+}
+
+func (z memoryZone) Put(_ context.Context, r record) error {
+	z.records.Add(r)
+	return nil
+}
+
+func (z memoryZone) Delete(_ context.Context, name string) error {
+	z.records.DeleteKey(name)
+	return nil
+}
+
+func main() {
+	dir, err := os.MkdirTemp("", "example")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	file := filepath.Join(dir, "records.json")
+	data := []byte(`[{"Name": "www", "Address": "192.0.2.1"}]`)
+	if err := os.WriteFile(file, data, 0o666); err != nil {
+		log.Fatal(err)
+	}
+
+	z := memoryZone{records: typedqueue.NewStore(recordName)}
+	z.records.Add(record{Name: "ftp", Address: "192.0.2.9"})
+	fmt.Println("before:", z.records.List())
+
+	// To keep following changes, call Run instead.
+	if err := newZoneController(file, z).RunUntilIdle(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("after:", z.records.List())
+}

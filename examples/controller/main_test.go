@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+func Example() {
+	main()
+	// Output:
+	// before: [{ftp 192.0.2.9}]
+	// after: [{www 192.0.2.1}]
+}
+
+func TestFollowsValidFileAndRepairsZone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ftp := record{Name: "ftp", Address: "192.0.2.9"}
+		www := record{Name: "www", Address: "192.0.2.1"}
+		file := filepath.Join(t.TempDir(), "records.json")
+		z := memoryZone{records: typedqueue.NewStore(recordName)}
+		z.records.Add(ftp)
+		go newZoneController(file, z).Run(t.Context())
+
+		checkSettlesOn := func(when string, want record) {
+			t.Helper()
+			time.Sleep(5 * time.Minute)
+			synctest.Wait()
+			if got := z.records.List(); !slices.Equal(got, []record{want}) {
+				t.Errorf("records %s = %v, want only %v", when, got, want)
+			}
+		}
+		checkSettlesOn("without a file", ftp)
+
+		writeZoneFile(t, file, `[{"Name": "www", "Address": "192.0.2.1"}]`)
+		checkSettlesOn("with a file", www)
+
+		writeZoneFile(t, file, `[{"Name":`)
+		checkSettlesOn("with a half-written file", www)
+
+		z.records.Add(record{Name: "www", Address: "192.0.2.66"})
+		checkSettlesOn("after an edit to the zone", www)
+
+		writeZoneFile(t, file, `[{"Name": "www", "Address": "192.0.2.2"}]`)
+		checkSettlesOn("after an edit to the file", record{Name: "www", Address: "192.0.2.2"})
+	})
+}
+
+func TestRepeatsRefusedAndRevertedWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "records.json")
+		writeZoneFile(t, file, `[{"Name": "www", "Address": "192.0.2.1"}]`)
+
+		start := time.Now()
+		var puts []time.Duration
+		z := hookedZone{memoryZone: memoryZone{records: typedqueue.NewStore(recordName)}}
+		z.put = func(r record) error {
+			puts = append(puts, time.Since(start))
+			switch len(puts) {
+			case 1:
+				return typedqueue.RetryAfter(30*time.Second, nil)
+			case 2:
+				return nil // accepted, but reverted before the next list
+			default:
+				z.records.Add(r)
+				return nil
+			}
+		}
+		go newZoneController(file, z).Run(t.Context())
+
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		if want := []time.Duration{0, 30 * time.Second, 90 * time.Second}; !slices.Equal(puts, want) {
+			t.Errorf("writes at %v, want %v", puts, want)
+		}
+	})
+}
+
+// A hookedZone is a memoryZone with a different Put method.
+type hookedZone struct {
+	memoryZone
+	put func(record) error
+}
+
+func (z hookedZone) Put(_ context.Context, r record) error { return z.put(r) }
+
+func writeZoneFile(t *testing.T, file, content string) {
+	t.Helper()
+	if err := os.WriteFile(file, []byte(content), 0o666); err != nil {
+		t.Fatal(err)
+	}
+}

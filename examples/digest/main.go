@@ -1,0 +1,146 @@
+// Digest sends each user one message for a burst of notifications. It shows how
+// to accumulate a payload beside a Runner, whose queue holds only the users.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+const (
+	wait    = time.Minute      // since a user's latest notification
+	maxWait = 10 * time.Minute // since the first, if they keep coming
+)
+
+// A notification is one line of a user's digest.
+type notification struct{ user, line string }
+
+// A mailer passes each notification to send until that succeeds, or else to
+// deadLetter. Both functions are called concurrently for different users.
+type mailer struct {
+	send       func(ctx context.Context, user string, lines []string) error
+	deadLetter func(user string, lines []string, err error)
+}
+
+// run sends digests of the notifications from in. Once in is closed, it sends
+// the rest without waiting for more. Once ctx is done, the rest become dead
+// letters.
+func (m mailer) run(ctx context.Context, in <-chan notification) error {
+	box := outbox{lines: make(map[string][]string), taken: make(map[string]int)}
+
+	var q typedqueue.RateLimitingQueue[string]
+	r := typedqueue.Runner[string]{
+		Queue: &q,
+		Process: func(ctx context.Context, user string) error {
+			lines := box.take(user)
+			if len(lines) == 0 {
+				return nil // the previous attempt sent them
+			}
+			if err := m.send(ctx, user, lines); err != nil {
+				return err
+			}
+			box.commit(user)
+			return nil
+		},
+		OnFailure: func(f typedqueue.Failure[string]) {
+			if f.Discarded {
+				m.deadLetter(f.Item, box.commit(f.Item), f.Err)
+			}
+		},
+		Workers:     8,
+		MaxAttempts: 20, // outlasts an outage of 7 minutes
+		Timeout:     time.Minute,
+	}
+
+	err := r.RunWhile(ctx, func(ctx context.Context) error {
+		for {
+			select {
+			case n, ok := <-in:
+				if !ok {
+					return nil
+				}
+				// In the opposite order, a worker could miss the line.
+				box.add(n)
+				q.Debounce(n.user, wait, maxWait)
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	})
+
+	// The workers have stopped, so box needs no lock.
+	for user, lines := range box.lines {
+		m.deadLetter(user, lines, err)
+	}
+	return err
+}
+
+// An outbox holds each user's unsent lines. The Runner gives a user to one
+// worker at a time, so only add can intervene between take and commit.
+type outbox struct {
+	mu    sync.Mutex
+	lines map[string][]string
+	taken map[string]int // how many lines the last take returned
+}
+
+func (b *outbox) add(n notification) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.lines[n.user] = append(b.lines[n.user], n.line)
+}
+
+// take returns a copy of user's lines. They stay in the outbox until commit, so
+// a failure or a panic loses nothing.
+func (b *outbox) take(user string) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	lines := b.lines[user]
+	if len(lines) > 0 {
+		b.taken[user] = len(lines)
+	}
+	return slices.Clone(lines)
+}
+
+// commit removes and returns the lines of the last take, and keeps any that
+// were added since.
+func (b *outbox) commit(user string) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	lines, n := b.lines[user], b.taken[user]
+	delete(b.taken, user)
+	if n == len(lines) {
+		delete(b.lines, user)
+	} else {
+		b.lines[user] = slices.Clone(lines[n:])
+	}
+	return lines[:n]
+}
+
+func main() {
+	in := make(chan notification, 3)
+	in <- notification{user: "ann", line: "build failed"}
+	in <- notification{user: "bob", line: "review requested"}
+	in <- notification{user: "ann", line: "build fixed"}
+	close(in) // a service does this when it shuts down
+
+	m := mailer{
+		send: func(ctx context.Context, user string, lines []string) error {
+			fmt.Printf("to %s: %q\n", user, lines)
+			return nil
+		},
+		deadLetter: func(user string, lines []string, err error) {
+			log.Printf("not sent to %s: %q: %v", user, lines, err)
+		},
+	}
+	if err := m.run(context.Background(), in); err != nil {
+		log.Fatal(err)
+	}
+}

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+)
+
+func TestTrickleIsBatched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		changed := make(chan string)
+		go func() {
+			defer close(changed)
+			for id := range documents(1200) {
+				changed <- id
+				time.Sleep(time.Millisecond)
+			}
+		}()
+
+		var requests atomic.Int64
+		err := index(t.Context(), changed, func(context.Context, []string) (response, error) {
+			requests.Add(1)
+			return response{status: http.StatusOK}, nil
+		})
+		if got := requests.Load(); err != nil || got != 3 {
+			t.Errorf("index() = %v after %d requests, want nil after 3", err, got)
+		}
+	})
+}
+
+func TestOutageDiscardsNothingAndKeepsBatchesWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		var indexed atomic.Int64
+		bulk := func(_ context.Context, ids []string) (response, error) {
+			if len(ids) != batchSize {
+				t.Errorf("batch of %d documents, want %d", len(ids), batchSize)
+			}
+			switch elapsed := time.Since(start); {
+			case elapsed < 3*time.Minute:
+				return response{}, errors.New("connection refused")
+			case elapsed < 6*time.Minute:
+				return response{status: http.StatusServiceUnavailable}, nil
+			}
+			indexed.Add(int64(len(ids)))
+			return response{status: http.StatusOK}, nil
+		}
+
+		err := index(t.Context(), documents(1000), bulk)
+		if got := indexed.Load(); err != nil || got != 1000 {
+			t.Errorf("index() = %v with %d documents indexed, want nil with 1000", err, got)
+		}
+	})
+}
+
+func TestOnlyBadDocumentIsDiscarded(t *testing.T) {
+	const bad = "doc-7"
+	tests := []struct {
+		name         string
+		resp         response // to a request that includes the bad document
+		err          error
+		wantAttempts int // at most
+	}{
+		{name: "too large", resp: response{status: http.StatusRequestEntityTooLarge}, wantAttempts: 10},
+		{name: "server error", resp: response{status: http.StatusInternalServerError}, wantAttempts: 20},
+		{name: "timeout", err: context.DeadlineExceeded, wantAttempts: 20},
+		{
+			name:         "rejected",
+			resp:         response{status: http.StatusOK, rejected: map[string]error{bad: errors.New("conflict")}},
+			wantAttempts: 20,
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+
+				err := index(ctx, documents(1000), func(_ context.Context, ids []string) (response, error) {
+					if slices.Contains(ids, bad) {
+						return tt.resp, tt.err
+					}
+					return response{status: http.StatusOK}, nil
+				})
+
+				e, ok := errors.AsType[*typedqueue.IncompleteError[string]](err)
+				if !ok || len(e.Failed) != 1 || e.Failed[0].Item != bad || len(e.Remaining) != 0 {
+					t.Fatalf("index() = %v, want only %s to fail", err, bad)
+				}
+				if got := e.Failed[0].Attempt; got > tt.wantAttempts {
+					t.Errorf("made %d attempts, want at most %d", got, tt.wantAttempts)
+				}
+			})
+		})
+	}
+}
+
+// documents returns a closed channel that holds n IDs.
+func documents(n int) <-chan string {
+	ids := make(chan string, n)
+	for i := range n {
+		ids <- fmt.Sprint("doc-", i)
+	}
+	close(ids)
+	return ids
+}

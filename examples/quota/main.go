@@ -1,0 +1,87 @@
+// Quota calls an HTTP API without exceeding its rate limit, and decides from
+// the status code whether and when to retry.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"time"
+
+	"example.com/typedqueue"
+	"golang.org/x/time/rate"
+)
+
+// putWithinQuota sends a PUT request to each URL. It makes at most ten requests
+// a second, including retries, and none while the server has asked for a pause.
+func putWithinQuota(ctx context.Context, client *http.Client, urls []string) error {
+	var q typedqueue.RateLimitingQueue[string]
+	q.AddAll(urls...)
+
+	put := func(ctx context.Context, url string) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPut, url, nil)
+		if err != nil {
+			return typedqueue.Terminal(err)
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+
+		switch code := resp.StatusCode; {
+		case code < 300:
+			return nil
+		case code == http.StatusTooManyRequests:
+			// RetryAfter delays only this URL, but the quota applies to all.
+			delay := parseRetryAfter(resp.Header.Get("Retry-After"))
+			time.AfterFunc(delay, q.Pause())
+			return typedqueue.RetryAfter(delay, errors.New(resp.Status))
+		case code < 500 && code != http.StatusRequestTimeout:
+			return typedqueue.Terminal(errors.New(resp.Status))
+		default:
+			return errors.New(resp.Status)
+		}
+	}
+
+	r := typedqueue.Runner[string]{
+		Queue:       &q,
+		Process:     put,
+		Workers:     20, // enough to use the quota if a request takes two seconds
+		MaxAttempts: 20, // outlasts an outage of 7 minutes
+		Timeout:     time.Minute,
+
+		// A burst above 1 would allow more than ten requests in some seconds.
+		// Runners that share a quota must share this limiter.
+		RateLimit: rate.NewLimiter(10, 1),
+	}
+	return r.RunUntilIdle(ctx)
+}
+
+// parseRetryAfter returns the delay that a Retry-After header asks for, or a
+// default if the header is missing or invalid.
+func parseRetryAfter(header string) time.Duration {
+	if seconds, err := strconv.Atoi(header); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if date, err := http.ParseTime(header); err == nil {
+		return time.Until(date)
+	}
+	return 30 * time.Second
+}
+
+func main() {
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		fmt.Println(req.Method, req.URL.Path)
+	}))
+	defer api.Close()
+
+	urls := []string{api.URL + "/members/ann", api.URL + "/members/bob"}
+	if err := putWithinQuota(context.Background(), api.Client(), urls); err != nil {
+		log.Fatal(err)
+	}
+}
