@@ -26,9 +26,8 @@ func TestReadmeProgramPrintsDocumentedOutput(t *testing.T) {
 // The Go blocks of the guide form one test file, apart from its imports.
 func TestGuideCodeCompilesAndPasses(t *testing.T) {
 	imports := []string{
-		"context", "errors", "fmt", "net/http", "os", "os/signal",
-		"sync", "syscall", "testing", "testing/synctest", "time",
-		"example.com/typedqueue", "golang.org/x/time/rate",
+		"bufio", "context", "errors", "io", "net/http", "os", "os/signal",
+		"syscall", "testing", "testing/synctest", "time", "example.com/typedqueue",
 	}
 	var source strings.Builder
 	source.WriteString("package guide\n")

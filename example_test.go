@@ -66,28 +66,17 @@ func ExampleQueue_Pause() {
 	// got a
 }
 
-// After Run has been canceled, Drain collects the unfinished items.
-func ExampleQueue_Drain() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+func ExampleQueue_TryAdd() {
+	var q typedqueue.Queue[string]
+	q.Capacity = 2
 
-	var q typedqueue.RateLimitingQueue[string]
-	q.AddAll("a", "b")
-	r := typedqueue.Runner[string]{
-		Queue: &q,
-		Process: func(ctx context.Context, item string) error {
-			cancel() // simulate an interrupt
-			fmt.Println("processed", item)
-			return nil
-		},
+	for _, item := range []string{"a", "b", "c", "a"} { // a duplicate needs no room
+		if err := q.TryAdd(item); err != nil {
+			fmt.Printf("refused %s: %v\n", item, err)
+		}
 	}
-
-	fmt.Println("stopped:", r.Run(ctx))
-	fmt.Println("remaining:", q.Drain(ctx))
 	// Output:
-	// processed a
-	// stopped: context canceled
-	// remaining: [b]
+	// refused c: typedqueue: queue is full
 }
 
 // Cancel followed by Add retries an item without waiting for its backoff.
@@ -184,6 +173,36 @@ func ExampleRunner() {
 	// Unordered output:
 	// updated ann
 	// updated bob
+}
+
+// AddContext keeps the producer from getting far ahead of the workers.
+func ExampleRunner_RunWhile() {
+	var q typedqueue.RateLimitingQueue[int]
+	q.Capacity = 2
+
+	r := typedqueue.Runner[int]{
+		Queue: &q,
+		Process: func(ctx context.Context, row int) error {
+			fmt.Println("migrated row", row)
+			return nil
+		},
+		MaxAttempts: 20, // outlasts an outage of 7 minutes
+	}
+	produce := func(ctx context.Context) error {
+		for row := range 3 {
+			if err := q.AddContext(ctx, row); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if err := r.RunWhile(context.Background(), produce); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// migrated row 0
+	// migrated row 1
+	// migrated row 2
 }
 
 func ExampleRetryAfter() {

@@ -24,8 +24,8 @@ const (
 )
 
 // serve accepts requests until ctx is done, and then finishes the accepted work
-// within shutdownTimeout. The reports that it did not build are listed in an
-// IncompleteError.
+// within shutdownTimeout. Its error, if any, is an IncompleteError that lists
+// the reports that it did not build.
 func serve(ctx context.Context, ln net.Listener, build func(context.Context, string) error) error {
 	var q typedqueue.RateLimitingQueue[string]
 	q.Capacity = capacity
@@ -95,11 +95,12 @@ func main() {
 		return nil
 	}
 
-	if err := serve(ctx, ln, build); err != nil {
-		var incomplete *typedqueue.IncompleteError[string]
-		if errors.As(err, &incomplete) {
-			log.Printf("unfinished reports: %q", incomplete.Remaining)
-		}
-		log.Fatal(err)
+	err = serve(ctx, ln, build)
+
+	// A report that was discarded, perhaps weeks ago, was logged at the time
+	// and does not make the shutdown a failure.
+	var incomplete *typedqueue.IncompleteError[string]
+	if errors.As(err, &incomplete) && incomplete.Cause != nil {
+		log.Fatalf("%v; unfinished reports: %q", incomplete.Cause, incomplete.Remaining)
 	}
 }
