@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"iter"
 	"log"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"sync/atomic"
@@ -78,7 +79,8 @@ func withBreaker(migrate migrateFunc) migrateFunc {
 		_, err := breaker.Execute(func() (any, error) { return nil, migrate(ctx, id) })
 		if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
 			// The row was not tried, so this must not count as its failure.
-			return typedqueue.RetryAfter(probeInterval, err)
+			// Without jitter, the same few rows would serve as every probe.
+			return typedqueue.RetryAfter(probeInterval+rand.N(probeInterval), err)
 		}
 		return err
 	}

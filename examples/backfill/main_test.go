@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -25,11 +26,13 @@ func TestOutageDiscardsOnlyBadRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var refused, migrated atomic.Int64
-		err := backfill(t.Context(), scan(10_000), func(_ context.Context, id int) error {
+		refusals := make([]int, 10_000) // by row
+		err := backfill(t.Context(), scan(len(refusals)), func(_ context.Context, id int) error {
 			time.Sleep(10 * time.Millisecond)
 			switch {
 			case time.Since(start) < 5*time.Minute:
 				refused.Add(1)
+				refusals[id]++
 				return errDown
 			case id%1000 == 0:
 				return errInvalid
@@ -47,6 +50,9 @@ func TestOutageDiscardsOnlyBadRows(t *testing.T) {
 		// Up to 13 calls start before the breaker opens, and 60 probes follow.
 		if got := refused.Load(); got > 73 {
 			t.Errorf("made %d calls during the outage, want at most 73", got)
+		}
+		if got := slices.Max(refusals); got >= 5 {
+			t.Errorf("the outage cost one row %d attempts, want fewer than 5", got)
 		}
 	})
 }

@@ -14,6 +14,9 @@ import (
 	"example.com/typedqueue"
 )
 
+// listInterval is how often the file and the zone are read.
+const listInterval = 30 * time.Second
+
 // A record is an entry in a DNS zone.
 type record struct{ Name, Address string }
 
@@ -54,14 +57,9 @@ func newZoneController(file string, z zone) *typedqueue.Runner[string] {
 			return err
 		}
 
-		// The next attempt must see this write.
-		if err := actual.Refresh(ctx); err != nil {
-			return err
-		}
-
-		// If the write was reverted before that list, the Informer saw no
-		// change and will not add the name, so check it once more.
-		return typedqueue.RequeueAfter(time.Minute)
+		// If the write is reverted before the next list, the Informer sees no
+		// change and will not add the name, so check it again after that list.
+		return typedqueue.RequeueAfter(2 * listInterval)
 	}
 
 	// Without MaxAttempts, retries outlast any outage.
@@ -76,7 +74,7 @@ func newZoneController(file string, z zone) *typedqueue.Runner[string] {
 
 func newRecordInformer(list func(context.Context) ([]record, error)) *typedqueue.Informer[string, record] {
 	inf := typedqueue.NewInformer(recordName, typedqueue.ListSource(list))
-	inf.Interval = 30 * time.Second
+	inf.Interval = listInterval
 	inf.Equal = func(old, new record) bool { return old == new }
 	return inf
 }
