@@ -118,7 +118,8 @@ type Controller[V any] struct {
 	OnFailure func(typedqueue.Failure[string])
 
 	// Logger receives changes of membership, errors from etcd, and the messages
-	// described for [typedqueue.Runner.Logger]. If nil, [slog.Default] is used.
+	// described for [typedqueue.Runner.Logger], but at most one postponement per
+	// minute. If nil, [slog.Default] is used.
 	Logger *slog.Logger
 
 	// Queue holds the keys that await reconciliation. It is paused whenever the
@@ -142,6 +143,8 @@ type Controller[V any] struct {
 	effects  *typedqueue.Informer[string, Object[struct{}]] // revisions only
 	shard    *shard
 	running  atomic.Bool
+
+	postponements rate.Sometimes // limits logIfPostponed
 }
 
 // NewController returns a Controller for the objects under prefixes.Objects,
@@ -158,6 +161,7 @@ func NewController[V any](client *clientv3.Client, prefixes Prefixes, decode Dec
 		effects:  newInformer(client, prefixes.Effects, ignoreValue),
 	}
 	c.Queue.RetryOnAdd = true
+	c.postponements.Interval = logInterval
 	c.shard = newShard(&c.Queue, c.keys, c.priority)
 
 	typedqueue.FeedFunc(c.Objects, &c.Queue, c.objectChanged)
@@ -204,7 +208,7 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 	}
 	defer c.running.Store(false)
 
-	logger := cmp.Or(c.Logger, slog.With("queue", c.prefixes.Objects))
+	logger := c.logger()
 	c.Objects.Logger = cmp.Or(c.Objects.Logger, logger)
 	c.effects.Logger = logger
 
@@ -241,11 +245,11 @@ func (c *Controller[V]) Run(ctx context.Context, reconcile ReconcileFunc[V]) err
 func (c *Controller[V]) process(ctx context.Context, key string, reconcile ReconcileFunc[V]) error {
 	m, epochStart, err := c.shard.acquire(key)
 	if errors.Is(err, errBlocked) {
-		return postpone(blockedDelay, err)
+		return typedqueue.RetryAfter(blockedDelay, err)
 	}
 	if err != nil {
 		// The queue ignores this result if acquire has canceled the key.
-		return postpone(postponeDelay, err)
+		return typedqueue.RetryAfter(postponeDelay, err)
 	}
 	defer c.shard.release(key)
 
@@ -257,11 +261,12 @@ func (c *Controller[V]) process(ctx context.Context, key string, reconcile Recon
 	err = c.runTask(ctx, c.newTask(key, m, epochStart), reconcile)
 	switch {
 	case errors.Is(err, ErrFenced), errors.Is(err, ErrStale):
-		return postpone(postponeDelay, err)
+		return typedqueue.RetryAfter(postponeDelay, err)
 	case m.ctx.Err() != nil:
 		// Even a nil result may only mean that reconcile was cut short.
-		return postpone(postponeDelay, errNotMember)
+		return typedqueue.RetryAfter(postponeDelay, errNotMember)
 	}
+	c.logIfPostponed(ctx, key, err)
 	return err
 }
 

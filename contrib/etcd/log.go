@@ -1,31 +1,41 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"example.com/typedqueue"
 )
 
-// postpone is like typedqueue.RetryAfter, for the routine waits that every
-// handoff and every concurrent update causes. They show in the queue's Stats and
-// Snapshot, but a quietHandler keeps them out of the log.
-func postpone(delay time.Duration, reason error) error {
-	return typedqueue.RetryAfter(delay, routineError{reason})
+// A Runner logs every kind of postponement, but those that come from handoffs
+// and concurrent updates are routine, and would crowd out the rest. A Controller
+// therefore silences the Runner's message, and logs the rest itself.
+const msgPostponed = "typedqueue: attempt postponed"
+
+func (c *Controller[V]) logger() *slog.Logger {
+	return cmp.Or(c.Logger, slog.With("queue", c.prefixes.Objects))
 }
 
-type routineError struct{ error }
+// logIfPostponed logs a sample of the results that are postponements.
+func (c *Controller[V]) logIfPostponed(ctx context.Context, key string, result error) {
+	if _, ok := errors.AsType[*typedqueue.RetryAfterError](result); ok {
+		c.postponements.Do(func() {
+			c.logger().WarnContext(ctx, msgPostponed, "item", key, "err", result)
+		})
+	}
+}
 
-func (e routineError) Unwrap() error { return e.error }
-
-// A quietHandler drops a Runner's records about the results of postpone.
+// A quietHandler drops msgPostponed, and the summaries that refer to it.
 type quietHandler struct{ slog.Handler }
 
 func (h quietHandler) Handle(ctx context.Context, record slog.Record) error {
+	if record.Message == msgPostponed {
+		return nil
+	}
 	for attr := range record.Attrs {
-		if err, ok := attr.Value.Any().(error); ok && errors.As(err, new(routineError)) {
+		if attr.Equal(slog.String("like", msgPostponed)) {
 			return nil
 		}
 	}

@@ -38,9 +38,8 @@ type Object[V any] struct {
 	// Value is the decoded value. It is meaningful only if Err is nil.
 	Value V
 
-	// Revision is the etcd revision at which the key was last modified. When a
-	// Source reports a deletion, Revision is the revision of the deletion. In a
-	// [Task], Revision is zero if the key does not exist.
+	// Revision is the etcd revision at which the key was last modified. In a
+	// [Task], it is zero if the key does not exist.
 	Revision int64
 
 	// Err is the error from decoding the value, if any.
@@ -60,8 +59,9 @@ type DecodeFunc[V any] func(value []byte) (V, error)
 // It resumes after a lost connection, and lists again if etcd has compacted
 // changes that it has not seen.
 //
-// A value that decode rejects yields an Object with Err set. A deletion is
-// reported with only the Key and the Revision of the deletion.
+// A value that decode rejects yields an Object with Err set. For a deletion, an
+// Informer's handlers receive the last version that it stored. The Informer's
+// key function must be [KeyOf].
 //
 // Source panics if client or decode is nil, or if prefix is empty.
 func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) typedqueue.Source[Object[V]] {
@@ -123,10 +123,20 @@ func (s *source[V]) listAndWatch(ctx context.Context, sink typedqueue.Sink[Objec
 			case event.IsModify():
 				sink.Update(obj)
 			default:
-				sink.Delete(obj)
+				reportDeletion(sink, obj)
 			}
 		}
 	})
+}
+
+// reportDeletion deletes by key if it can, because etcd sends no value with a
+// deletion and handlers may need the last one.
+func reportDeletion[V any](sink typedqueue.Sink[Object[V]], obj Object[V]) {
+	if s, ok := sink.(interface{ DeleteKey(string) }); ok {
+		s.DeleteKey(obj.Key)
+		return
+	}
+	sink.Delete(obj)
 }
 
 // list returns all objects as of a single revision.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
@@ -217,6 +218,13 @@ func TestOrphanedAndMissingEffectsAreRepaired(t *testing.T) {
 
 	c.delete(prefixes.Effects + objectKey(0))
 	c.waitReconciled()
+}
+
+func TestPostponementByReconcileIsLogged(t *testing.T) {
+	t.Parallel()
+	r, nextTask := startCluster(t).startManualReplica()
+	nextTask().result <- typedqueue.RetryAfter(time.Hour, errors.New("over quota"))
+	r.log.waitFor("over quota")
 }
 
 func TestMalformedObjectIsDiscardedUntilItChanges(t *testing.T) {

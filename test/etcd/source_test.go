@@ -107,6 +107,24 @@ func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
 	}
 }
 
+func TestHandlersSeeLastValueOfDeletedObject(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	c.put(prefixes.Objects+"key", "last")
+	deleted := make(chan object, 1)
+	informer := typedqueue.NewInformer(etcd.KeyOf[string], etcd.Source(c.client, prefixes.Objects, decode))
+	informer.AddHandler(typedqueue.Handler[string, object]{
+		OnDelete: func(_ string, last object) { deleted <- last },
+	})
+	runInBackground(t, informer.Run)
+	waitFor(t, "stored objects", 1, informer.Store().Len)
+
+	c.delete(prefixes.Objects + "key")
+	if got, want := receive(t, "the deletion", deleted).Value, "last"; got != want {
+		t.Errorf("deleted value = %q, want %q", got, want)
+	}
+}
+
 // A hookedKV calls afterGet after each Get.
 type hookedKV struct {
 	clientv3.KV
