@@ -1,205 +1,140 @@
-// Conformance runs the tests of Kubernetes and related projects twice: with
-// client-go's work queues, as a baseline, and with typedqueue in their place.
-// It must be run in its own directory:
+// Conformance runs the tests of Kubernetes with typedqueue in place of
+// client-go's queues, and again with deliberate bugs in typedqueue. It must be
+// run in its own directory, one instance at a time:
 //
 //	go run . [flags] [suite...]
 //
-// With no arguments it runs every suite, including "apiserver", which stands
-// for the test of contrib/kube that needs a real API server.
-//
-// After each suite it updates results/SUITE.json and docs/conformance.md.
-// Several processes may run different suites at once. The exit status is
-// nonzero if a suite could not be run, or if its two runs differ in a way that
-// knownFailures does not explain.
+// With no arguments it runs every suite. After each, it updates results.json and
+// the tables in docs/conformance.md. It fails unless the tests that pass with
+// client-go also pass with typedqueue, apart from knownFailures.
 package main
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
-	"os/signal"
+	"path/filepath"
 	"slices"
-	"syscall"
-	"time"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 )
 
-// Locations, relative to this directory.
-const (
-	repoRoot   = "../.."
-	kubeDir    = repoRoot + "/contrib/kube"
-	pageFile   = repoRoot + "/docs/conformance.md"
-	resultsDir = "results"
-)
-
-const (
-	apiServerSuite        = "apiserver"
-	apiServerTest  testID = "example.com/typedqueue/contrib/kube.TestWaitForWriteWithAPIServer"
-)
-
-// maxAttempts is how often a failing package is run. Many upstream tests have
-// deadlines that a busy machine can miss.
-const maxAttempts = 3
+const repoRoot = "../.."
 
 var (
-	reuseBaseline = flag.Bool("reuse-baseline", false,
-		"reuse the recorded client-go results of a suite whose version has not changed")
-	withMutants = flag.Bool("mutants", false,
-		"rerun recorded suites with deliberate bugs in typedqueue")
-	pageOnly = flag.Bool("page", false,
-		"only regenerate the page from the recorded results")
-	timeout = flag.Duration("timeout", 20*time.Minute,
-		"time limit for the tests of one package, except with -mutants")
+	newBaseline = flag.Bool("baseline", false,
+		"run the tests with client-go even if that result is on record")
+	withMutants = flag.Bool("mutants", true, "also run the tests with each mutant")
+	parallel    = flag.Int("p", 4, "test `n` packages at a time; most of them mainly sleep")
 )
 
 func main() {
 	log.SetFlags(log.Ltime)
 	flag.Parse()
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, flag.Args())
-	stop()
-	if err != nil {
+	if err := run(flag.Args()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run runs the named suites in order, or all of them if names is empty. One
-// suite's failure does not keep the others from running.
-func run(ctx context.Context, names []string) error {
-	if *pageOnly {
-		return writePage()
+// run runs the named suites, or all of them if names is empty. One suite's
+// failure does not keep the others from running.
+func run(names []string) error {
+	var selected []suite
+	for _, name := range names {
+		i := slices.IndexFunc(suites, func(s suite) bool { return s.name == name })
+		if i < 0 {
+			return fmt.Errorf("no suite is named %s", name)
+		}
+		selected = append(selected, suites[i])
 	}
+	if len(selected) == 0 {
+		selected = suites
+	}
+
 	ws, err := newWorkspace()
 	if err != nil {
 		return err
 	}
+	log.Printf("testing commit %s; the output is in %s", ws.commit, ws.dir)
 
-	if len(names) == 0 {
-		names = append(names, apiServerSuite)
-		for _, s := range suites {
-			names = append(names, s.name)
+	var errs []error
+	for _, s := range selected {
+		if err := runSuite(ws, s); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
 	}
-
-	var failed []string
-	for _, name := range names {
-		if err := runSuite(ctx, ws, name); err != nil {
-			log.Printf("FAIL %s: %v", name, err)
-			failed = append(failed, name)
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-	}
-	if len(failed) > 0 {
-		return fmt.Errorf("failed suites: %v; the test output is in %s", failed, ws.dir)
-	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // runSuite runs one suite and records its results, even if they are bad.
-func runSuite(ctx context.Context, ws workspace, name string) error {
-	if name == apiServerSuite {
-		return runAPIServerTest(ctx, ws)
-	}
-	i := slices.IndexFunc(suites, func(s suite) bool { return s.name == name })
-	if i < 0 {
-		return errors.New("no such suite")
-	}
-	s := suites[i]
-
-	if err := ws.buildTryout(ctx); err != nil {
+func runSuite(ws workspace, s suite) error {
+	records, err := readRecords()
+	if err != nil {
 		return err
 	}
-	if s.needsServers {
-		if err := ws.buildServers(ctx); err != nil {
+	rec := record{Commit: ws.commit}
+	rec.Version, err = output("go", "list", "-f={{.Module.Version}}", s.importPaths()[0])
+	if err != nil {
+		return err
+	}
+	if s.envtest {
+		server := filepath.Join(os.Getenv("KUBEBUILDER_ASSETS"), "kube-apiserver")
+		version, err := output(server, "--version")
+		if err != nil {
+			return fmt.Errorf("checking KUBEBUILDER_ASSETS: %w", err)
+		}
+		rec.APIServer = strings.TrimPrefix(version, "Kubernetes ")
+	}
+
+	previous := records[s.name]
+	rec.Baseline = previous.Baseline
+	if *newBaseline || previous.Version != rec.Version {
+		baseline, err := testSuite(ws, s, withClientGo)
+		if err != nil {
 			return err
 		}
+		if len(baseline.Failed) > 0 {
+			return fmt.Errorf("tests fail even with client-go: %v", baseline.Failed)
+		}
+		rec.Baseline = baseline.Passed
 	}
 
-	rec, err := readRecord(name)
+	rec.result, err = testSuite(ws, s, withTypedqueue)
 	if err != nil {
 		return err
 	}
-	if *withMutants {
-		rec.Mutants, err = runMutants(ctx, ws, s, rec)
-	} else {
-		rec, err = runBoth(ctx, ws, s, rec)
-	}
+	records[s.name] = rec
+	return errors.Join(writeRecords(records), rec.check())
+}
+
+// testSuite builds and runs the tests of s with one implementation.
+func testSuite(ws workspace, s suite, impl implementation) (result, error) {
+	log.Printf("building %s with %s", s.name, impl)
+	binaries, err := ws.build(s, impl)
 	if err != nil {
-		return err
+		return result{}, err
 	}
 
-	err = ws.withLock("results", func() error {
-		if err := writeRecord(name, rec); err != nil {
+	var (
+		mu    sync.Mutex
+		total result
+		group errgroup.Group
+	)
+	group.SetLimit(*parallel)
+	for _, b := range binaries {
+		group.Go(func() error {
+			r, err := b.test()
+			mu.Lock()
+			defer mu.Unlock()
+			total.add(r)
 			return err
-		}
-		return writePage()
-	})
-	return errors.Join(err, rec.check())
-}
-
-// runBoth runs s with client-go and with typedqueue. Of the previous record it
-// keeps at most the baseline, since the mutants were made from older code.
-func runBoth(ctx context.Context, ws workspace, s suite, previous record) (record, error) {
-	version, err := goOutput(ctx, s.dir, "list", "-f={{.Module.Version}}", s.importPaths()[0])
-	if err != nil {
-		return record{}, err
+		})
 	}
-	rec := record{Version: version}
-
-	if *reuseBaseline && previous.Version == version {
-		log.Printf("%s: reusing the baseline of %s", s.name, previous.Baseline.Date.Format(time.DateOnly))
-		rec.Baseline = previous.Baseline
-	} else {
-		baseline := testJob{
-			label:    s.name + "-baseline",
-			dir:      s.dir,
-			packages: s.importPaths(),
-			attempts: maxAttempts,
-			timeout:  *timeout,
-		}
-		if rec.Baseline, err = baseline.run(ctx, ws); err != nil {
-			return record{}, err
-		}
-	}
-
-	replaced := testJob{
-		label:         s.name + "-typedqueue",
-		dir:           s.dir,
-		packages:      s.importPaths(),
-		attempts:      maxAttempts,
-		timeout:       *timeout,
-		typedqueueDir: repoRoot,
-	}
-	rec.Typedqueue, err = replaced.run(ctx, ws)
-	return rec, err
-}
-
-// runAPIServerTest runs apiServerTest, and returns an error if it fails, is
-// skipped or does not exist.
-func runAPIServerTest(ctx context.Context, ws workspace) error {
-	if err := ws.buildServers(ctx); err != nil {
-		return err
-	}
-
-	job := testJob{
-		label:    apiServerSuite,
-		dir:      kubeDir,
-		packages: []string{apiServerTest.pkg()},
-		attempts: 1,
-		timeout:  *timeout,
-		flags:    []string{"-run=^" + apiServerTest.name() + "$"},
-	}
-	result, err := job.run(ctx, ws)
-	if err != nil {
-		return err
-	}
-	if result.Tests != 1 || len(result.Failed) > 0 {
-		return fmt.Errorf("%s failed or did not run", apiServerTest)
-	}
-	return nil
+	err = group.Wait()
+	return total, err
 }

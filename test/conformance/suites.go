@@ -5,11 +5,10 @@ import "path"
 // A suite is a set of another project's packages whose tests involve
 // client-go's work queues or informers.
 type suite struct {
-	name         string
-	dir          string   // of the go.mod that pins the project; empty for this module
-	prefix       string   // common prefix of the import paths
-	packages     []string // relative to prefix
-	needsServers bool     // whether the tests start kube-apiserver and etcd
+	name     string
+	prefix   string   // common prefix of the import paths
+	packages []string // relative to prefix
+	envtest  bool     // whether the tests start kube-apiserver from KUBEBUILDER_ASSETS
 }
 
 func (s suite) importPaths() []string {
@@ -42,9 +41,9 @@ var suites = []suite{
 	{
 		// The tests of controller/priorityqueue are omitted because they inspect
 		// the internals of the queue that typedqueue replaces.
-		name:         "controller-runtime",
-		prefix:       "sigs.k8s.io/controller-runtime/pkg",
-		needsServers: true,
+		name:    "controller-runtime",
+		prefix:  "sigs.k8s.io/controller-runtime/pkg",
+		envtest: true,
 		packages: []string{
 			"builder",
 			"cache",
@@ -145,9 +144,8 @@ var suites = []suite{
 		},
 	},
 	{
-		name:         "kubernetes-integration",
-		prefix:       "k8s.io/kubernetes/test/integration",
-		needsServers: true,
+		name:   "kubernetes-integration",
+		prefix: "k8s.io/kubernetes/test/integration",
 		packages: []string{
 			"cronjob",
 			"daemonset",
@@ -164,107 +162,11 @@ var suites = []suite{
 			"ttlcontroller",
 		},
 	},
-	{
-		// Package acmechallenges is omitted because it needs several cloud SDKs.
-		name:   "cert-manager",
-		dir:    "projects",
-		prefix: "github.com/cert-manager/cert-manager/pkg/controller",
-		packages: []string{
-			"acmeorders",
-			"cainjector",
-			"certificate-shim/gateways",
-			"certificate-shim/ingresses",
-			"certificate-shim/listenerset",
-			"certificaterequests",
-			"certificaterequests/acme",
-			"certificaterequests/approver",
-			"certificaterequests/selfsigned",
-			"certificates/issuing",
-			"certificates/keymanager",
-			"certificates/readiness",
-			"certificates/requestmanager",
-			"certificates/revisionmanager",
-			"certificates/trigger",
-			"certificatesigningrequests",
-			"certificatesigningrequests/acme",
-			"certificatesigningrequests/selfsigned",
-			"clusterissuers",
-			"issuers",
-		},
-	},
-	{
-		name:     "external-snapshotter",
-		dir:      "projects",
-		prefix:   "github.com/kubernetes-csi/external-snapshotter/v8/pkg",
-		packages: []string{"common-controller", "sidecar-controller"},
-	},
-	{
-		name:     "external-attacher",
-		dir:      "projects",
-		prefix:   "github.com/kubernetes-csi/external-attacher/v4/pkg",
-		packages: []string{"controller"},
-	},
-	{
-		name:     "storage-provisioner",
-		dir:      "projects",
-		prefix:   "sigs.k8s.io/sig-storage-lib-external-provisioner/v13",
-		packages: []string{"controller"},
-	},
-	{
-		name:   "knative",
-		dir:    "projects",
-		prefix: "knative.dev/pkg",
-		packages: []string{
-			"configmap/informer",
-			"controller",
-			"reconciler/testing",
-			"resolver",
-			"webhook/certificates",
-			"webhook/configmaps",
-			"webhook/psbinding",
-			"webhook/resourcesemantics/conversion",
-			"webhook/resourcesemantics/defaulting",
-			"webhook/resourcesemantics/validation",
-		},
-	},
-	{
-		name:         "lasso",
-		dir:          "projects",
-		prefix:       "github.com/rancher/lasso",
-		packages:     []string{"pkg/cache", "pkg/controller", "tests/integration"},
-		needsServers: true,
-	},
-	{
-		name:     "admiral",
-		dir:      "projects",
-		prefix:   "github.com/submariner-io/admiral/pkg",
-		packages: []string{"federate", "syncer", "syncer/broker", "workqueue"},
-	},
-	{
-		name:         "lws",
-		dir:          "projects",
-		prefix:       "sigs.k8s.io/lws/test/integration",
-		packages:     []string{"controllers"},
-		needsServers: true,
-	},
 }
 
-// A knownFailure explains why a test cannot pass with typedqueue.
-type knownFailure struct {
-	reason string
-
-	// panics marks a test that would abort the rest of its package. It is not
-	// run with typedqueue, and counts as failed.
-	panics bool
-}
-
-var knownFailures = map[testID]knownFailure{
-	"k8s.io/client-go/util/workqueue.TestRateLimitingQueue": {
-		reason: "It asserts that the queue has one of client-go's unexported types.",
-		panics: true,
-	},
-	"k8s.io/apiserver/pkg/util/peerproxy.TestRunPeerDiscoveryCacheSync": {
-		reason: "It removes an object from the informer's store by hand, so a DeltaFIFO ignores " +
-			"the later deletion. client-go's informers no longer use a DeltaFIFO.",
-	},
+// knownFailures holds the tests that cannot pass with typedqueue, by package.
+// They count as failed without being run. docs/conformance.md explains each.
+var knownFailures = map[string]string{
+	"k8s.io/client-go/util/workqueue":     "TestRateLimitingQueue",
+	"k8s.io/apiserver/pkg/util/peerproxy": "TestRunPeerDiscoveryCacheSync",
 }

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// An implementation says whose queues the tests use.
+type implementation string
+
+const (
+	withClientGo   implementation = "client-go"
+	withTypedqueue implementation = "typedqueue"
+)
+
+// A workspace is a directory that holds the tryout command, a copy of typedqueue
+// with the mutants, and the test binaries with their output.
+type workspace struct {
+	dir    string
+	commit string // that tryout and the copy were made from
+}
+
+func newWorkspace() (workspace, error) {
+	commit, err := currentCommit()
+	if err != nil {
+		return workspace{}, err
+	}
+
+	// The path is part of the build cache's keys, so it must not be temporary.
+	cacheDir, err := os.UserCacheDir()
+	if err != nil {
+		return workspace{}, err
+	}
+	ws := workspace{dir: filepath.Join(cacheDir, "typedqueue-conformance"), commit: commit}
+
+	if err := writeMutatedCopy(ws.path("typedqueue")); err != nil {
+		return workspace{}, err
+	}
+	_, err = output("go", "build", "-C", repoRoot+"/contrib/kube", "-o", ws.path("tryout"), "./tryout")
+	return ws, err
+}
+
+// currentCommit returns the abbreviated hash of HEAD, with a suffix if any Go
+// file differs from it.
+func currentCommit() (string, error) {
+	commit, err := output("git", "rev-parse", "--short", "HEAD")
+	if err != nil {
+		return "", err
+	}
+	changes, err := output("git", "-C", repoRoot, "status", "--porcelain", "*.go")
+	if changes != "" {
+		commit += "-dirty"
+	}
+	return commit, err
+}
+
+func (ws workspace) path(elem ...string) string {
+	return filepath.Join(ws.dir, filepath.Join(elem...))
+}
+
+// build compiles the tests of s.
+func (ws workspace) build(s suite, impl implementation) ([]testBinary, error) {
+	goTest := []string{"go", "test"}
+	if impl == withTypedqueue {
+		goTest = []string{ws.path("tryout"), "-typedqueue=" + ws.path("typedqueue")}
+	}
+
+	var binaries []testBinary
+	for i, packages := range splitByName(s.importPaths()) {
+		outDir := ws.path(s.name, string(impl), strconv.Itoa(i)) + "/"
+		flags := []string{"-c", "-o=" + outDir, "-vet=off", "-ldflags=-s"}
+		if _, err := output(slices.Concat(goTest, flags, packages)...); err != nil {
+			return nil, err
+		}
+
+		for _, pkg := range packages {
+			info, err := output("go", "list", "-f={{.Dir}}\n{{.TestImports}}{{.XTestImports}}", pkg)
+			if err != nil {
+				return nil, err
+			}
+			dir, imports, _ := strings.Cut(info, "\n")
+			binaries = append(binaries, testBinary{
+				pkg:    pkg,
+				dir:    dir,
+				file:   outDir + path.Base(pkg) + ".test",
+				impl:   impl,
+				ginkgo: strings.Contains(imports, "github.com/onsi/ginkgo"),
+			})
+		}
+	}
+	return binaries, nil
+}
+
+// splitByName splits packages into batches without duplicate names, which
+// "go test -c" rejects.
+func splitByName(packages []string) [][]string {
+	var batches [][]string
+	seen := make(map[string]int)
+	for _, pkg := range packages {
+		i := seen[path.Base(pkg)]
+		seen[path.Base(pkg)]++
+		if i == len(batches) {
+			batches = append(batches, nil)
+		}
+		batches[i] = append(batches[i], pkg)
+	}
+	return batches
+}
+
+// output runs a command and returns its standard output.
+func output(args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stderr = &stderr
+
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%v: %w\n%s", cmd, err, &stderr)
+	}
+	return strings.TrimSpace(string(out)), nil
+}
