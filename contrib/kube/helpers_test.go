@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
 
 	// The logger can be set only once per process.
-	ctrl.SetLogger(funcr.New(controllerLog.record, funcr.Options{Verbosity: 5}))
+	ctrl.SetLogger(funcr.New(controllerLog.record, funcr.Options{}))
 	m.Run()
 }
 

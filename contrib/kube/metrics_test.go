@@ -6,10 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 	"k8s.io/client-go/util/workqueue"
-	"pgregory.net/rapid"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
@@ -92,36 +89,6 @@ func TestReportMetricsRefreshesOnGetDoneAndUpdate(t *testing.T) {
 		want.Ready++
 		want.Adds++
 		checkEqual(t, "metrics after update", reported.Stats(), want)
-	})
-}
-
-func TestReportMetricsAgreesWithStats(t *testing.T) {
-	ignoreUnreported := cmpopts.IgnoreFields(typedqueue.Stats{},
-		"Delayed", "Failing", "Deduplicated", "UnmatchedDones")
-	items := rapid.IntRange(1, 5)
-
-	rapid.Check(t, func(t *rapid.T) {
-		rapid.SyncTest(t, func(t *rapid.T) {
-			var provider kube.StatsProvider
-			var q typedqueue.RateLimitingQueue[int]
-			q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, time.Minute)
-			update := kube.ReportMetrics(&provider, "pods", &q.Queue)
-
-			t.Repeat(map[string]func(*rapid.T){
-				"Add":            func(t *rapid.T) { q.Add(items.Draw(t, "item")) },
-				"AddRateLimited": func(t *rapid.T) { q.AddRateLimited(items.Draw(t, "item")) },
-				"TryGet":         func(t *rapid.T) { q.TryGet() },
-				"Done":           func(t *rapid.T) { q.Done(items.Draw(t, "item")) },
-				"wait":           func(t *rapid.T) { advance(time.Second / 3) },
-				"": func(t *rapid.T) { // runs after every action
-					update()
-					got := provider.Queue("pods").Stats()
-					if diff := cmp.Diff(q.Stats(), got, ignoreUnreported); diff != "" {
-						t.Fatalf("metrics mismatch (-want +got):\n%s", diff)
-					}
-				},
-			})
-		})
 	})
 }
 

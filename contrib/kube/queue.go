@@ -24,12 +24,8 @@ var (
 	_ typedqueue.RateLimiter[int]     = workqueue.TypedRateLimiter[int](nil)
 )
 
-// These settings match controller-runtime's own priority queue.
-const (
-	metricsInterval = 500 * time.Millisecond
-	logInterval     = 10 * time.Second
-	logVerbosity    = 5
-)
+// metricsInterval matches controller-runtime's own priority queue.
+const metricsInterval = 500 * time.Millisecond
 
 // A priorityQueue adapts a RateLimitingQueue to controller-runtime's interface.
 //
@@ -66,10 +62,9 @@ func NewQueue[T comparable](
 // stops the delivery of ready items.
 //
 // Like controller-runtime's own queue, the returned queue reports the workqueue
-// metrics unless name is empty, and logs its contents every ten seconds at
-// verbosity 5. The metrics and the logging run on timers, so the queue cannot be
-// garbage collected until it has been shut down. A controller shuts its queue
-// down when the controller stops.
+// metrics unless name is empty. They are refreshed by a timer, so the queue
+// cannot be garbage collected until it has been shut down. A controller shuts its
+// queue down when the controller stops.
 func NewPriorityQueue[T comparable](
 	name string, limiter workqueue.TypedRateLimiter[T], configure func(*typedqueue.RateLimitingQueue[T]),
 ) priorityqueue.PriorityQueue[T] {
@@ -82,7 +77,6 @@ func NewPriorityQueue[T comparable](
 	}
 
 	q.startMetrics(name)
-	q.startLogging(name)
 	return q
 }
 
@@ -143,7 +137,7 @@ func (q *priorityQueue[T]) startMetrics(name string) {
 
 	if gauge, ok := newPriorityGauge(provider, name); ok {
 		q.depth = &depthReporter{lenByPriority: q.LenByPriority, gauge: gauge}
-		q.repeatUntilShutDown(metricsInterval, q.depth.update)
+		q.repeatUntilShutDown(q.depth.update)
 		q.OnGet = prependHook(q.updateDepthIfShutDown, q.OnGet)
 		q.OnDone = prependHook(q.updateDepthIfShutDown, q.OnDone)
 		provider = providerWithoutDepth{MetricsProvider: provider}
@@ -151,7 +145,7 @@ func (q *priorityQueue[T]) startMetrics(name string) {
 
 	q.retries = provider.NewRetriesMetric(name)
 	update := ReportMetrics(provider, name, &q.Queue)
-	q.repeatUntilShutDown(metricsInterval, update)
+	q.repeatUntilShutDown(update)
 }
 
 // updateDepthIfShutDown is a hook that keeps the depth current while workers
@@ -163,23 +157,14 @@ func (q *priorityQueue[T]) updateDepthIfShutDown(T, time.Duration) {
 	}
 }
 
-func (q *priorityQueue[T]) startLogging(name string) {
-	logger := log.Log.WithValues("controller", name).V(logVerbosity)
-	q.repeatUntilShutDown(logInterval, func() {
-		if logger.Enabled() && !q.ShuttingDown() {
-			logger.Info("workqueue_items", "items", q.Snapshot())
-		}
-	})
-}
-
-// repeatUntilShutDown arranges for f to be called once per interval, ending
+// repeatUntilShutDown arranges for f to be called every metricsInterval, ending
 // with one call after the shutdown. The calls do not overlap.
-func (q *priorityQueue[T]) repeatUntilShutDown(interval time.Duration, f func()) {
-	time.AfterFunc(interval, func() {
+func (q *priorityQueue[T]) repeatUntilShutDown(f func()) {
+	time.AfterFunc(metricsInterval, func() {
 		isLast := q.ShuttingDown()
 		f()
 		if !isLast {
-			q.repeatUntilShutDown(interval, f)
+			q.repeatUntilShutDown(f)
 		}
 	})
 }

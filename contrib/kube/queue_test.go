@@ -2,8 +2,6 @@ package kube_test
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -346,27 +344,4 @@ func TestPriorityQueueHooksDoNotDisplaceMetrics(t *testing.T) {
 			checkEqual(t, s.Metric, after[s]-before[s], want)
 		}
 	})
-}
-
-func TestPriorityQueueLogsContentsUntilShutDown(t *testing.T) {
-	controllerLog.take()
-	synctest.Test(t, func(t *testing.T) {
-		q := kube.NewPriorityQueue[string]("logged", nil, nil)
-		q.Add("an item")
-		time.Sleep(11 * time.Second)
-		q.ShutDown()
-		time.Sleep(time.Minute)
-	})
-
-	lines := slices.DeleteFunc(controllerLog.take(), func(line string) bool {
-		return !strings.Contains(line, `"controller"="logged"`)
-	})
-	if len(lines) != 1 {
-		t.Fatalf("logged %q, want one line", lines)
-	}
-	for _, want := range []string{`"level"=5`, `"msg"="workqueue_items"`, "an item"} {
-		if !strings.Contains(lines[0], want) {
-			t.Errorf("logged %s, want it to contain %s", lines[0], want)
-		}
-	}
 }

@@ -129,11 +129,9 @@ func TestWaitForWritePreventsDuplicates(t *testing.T) {
 	}
 }
 
-// The command in test/conformance builds the servers and runs this test by name.
-// There, a skip counts as a failure.
 func TestWaitForWriteWithAPIServer(t *testing.T) {
 	if os.Getenv("KUBEBUILDER_ASSETS") == "" {
-		t.Skip("needs kube-apiserver and etcd; run \"go run . apiserver\" in test/conformance")
+		t.Skip("needs kube-apiserver and etcd; run make conformance")
 	}
 	env := envtest.Environment{
 		ControlPlaneStartTimeout: 5 * time.Minute,

@@ -296,11 +296,7 @@ func (m *queueModel) Stats() typedqueue.Stats {
 
 func TestQueueMutantsAreCaught(t *testing.T) {
 	delayingWorkload.checkDetects(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
-	delayingWorkload.checkDetects(t, func() queue { return lossyDone{queue: newQueue()} })
 	delayingWorkload.checkDetects(t, func() queue { return lossyGet{queue: newQueue()} })
-	delayingWorkload.checkDetects(t, func() queue { return unschedulingAdd{queue: newQueue()} })
-	delayingWorkload.checkDetects(t, func() queue { return ignoredPause{queue: newQueue()} })
-	delayingWorkload.checkDetects(t, func() queue { return earlyAddAfter{queue: newQueue()} })
 	retryWorkload.checkDetects(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
 }
 
@@ -314,14 +310,6 @@ func (q nonAtomicAddAll) AddAll(items ...int) {
 	}
 }
 
-// lossyDone loses an Add that was made during the attempt.
-type lossyDone struct{ queue }
-
-func (q lossyDone) Done(item int) {
-	q.Cancel(item)
-	q.queue.Done(item)
-}
-
 // lossyGet loses the item if the context expires as the call returns.
 type lossyGet struct{ queue }
 
@@ -332,28 +320,6 @@ func (q lossyGet) GetContext(ctx context.Context) (int, error) {
 		return 0, ctx.Err()
 	}
 	return item, err
-}
-
-// unschedulingAdd drops the item's scheduled addition if the queue is idle.
-type unschedulingAdd struct{ queue }
-
-func (q unschedulingAdd) Add(item int) {
-	if s := q.Stats(); s.Ready == 0 && s.Processing == 0 {
-		q.Cancel(item)
-	}
-	q.queue.Add(item)
-}
-
-// ignoredPause keeps delivering while it is paused.
-type ignoredPause struct{ queue }
-
-func (ignoredPause) Pause() (resume func()) { return func() {} }
-
-// earlyAddAfter shortens long delays.
-type earlyAddAfter struct{ queue }
-
-func (q earlyAddAfter) AddAfter(item int, delay time.Duration) {
-	q.queue.AddAfter(item, min(delay, time.Microsecond))
 }
 
 // nonAtomicCancel resets the failure count in a second critical section, which

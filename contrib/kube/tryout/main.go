@@ -62,22 +62,9 @@ func main() {
 // options holds the parsed command line.
 type options struct {
 	typedqueueDir string
-	reportFile    string
 	informers     bool
 	build         bool
 	goArgs        []string
-}
-
-// validate returns an error if opts combines flags that exclude each other.
-func (opts options) validate() error {
-	switch {
-	case opts.build && opts.reportFile != "":
-		return errors.New("-report cannot be used with -build")
-	case opts.build && opts.informers:
-		return errors.New("-informers cannot be used with -build; " +
-			"set TYPEDQUEUE_INFORMERS=1 when running the program instead")
-	}
-	return nil
 }
 
 // parseArgs parses tryout's own flags. The first argument that is not one of
@@ -87,8 +74,6 @@ func parseArgs(args []string) options {
 	flags := flag.NewFlagSet("tryout", flag.ExitOnError)
 	flags.StringVar(&opts.typedqueueDir, "typedqueue", sourceRoot(),
 		"use the clone of typedqueue in `dir`")
-	flags.StringVar(&opts.reportFile, "report", "",
-		"also write the queue counts to `file`, as JSON (not with -build)")
 	flags.BoolVar(&opts.informers, "informers", false,
 		"also use typedqueue's DeltaFIFO in informers\n"+
 			"(with -build, set TYPEDQUEUE_INFORMERS=1 when running the program instead)")
@@ -134,8 +119,9 @@ func resolveClone(dir string) (string, error) {
 }
 
 func run(ctx context.Context, opts options) error {
-	if err := opts.validate(); err != nil {
-		return err
+	if opts.build && opts.informers {
+		return errors.New("-informers cannot be used with -build; " +
+			"set TYPEDQUEUE_INFORMERS=1 when running the program instead")
 	}
 	typedqueueDir, err := resolveClone(opts.typedqueueDir)
 	if err != nil {
@@ -178,15 +164,31 @@ func runTests(ctx context.Context, opts options, tempDir string, args []string) 
 	}
 	testErr := cmd.Run()
 
-	r, err := readReport(eventLog)
+	events, err := os.ReadFile(eventLog)
 	if err != nil {
 		return err
 	}
-	r.print()
-	if opts.reportFile != "" {
-		if err := r.writeJSON(opts.reportFile); err != nil {
-			return err
-		}
-	}
+	printReport(string(events))
 	return testErr
+}
+
+// printReport summarizes the event log, to which the patched packages in every
+// test process append one word per event. test/conformance reads it too.
+func printReport(events string) {
+	counts := make(map[string]int)
+	for event := range strings.FieldsSeq(events) {
+		counts[event]++
+	}
+
+	log.Printf("work queues replaced: %d, of which %d delivered items",
+		counts["replaced"], counts["exercised"])
+	if n := counts["custom-clock"]; n > 0 {
+		log.Printf("work queues not replaced because of a custom clock: %d", n)
+	}
+	if n := counts["custom-queue"]; n > 0 {
+		log.Printf("work queues not replaced because of a custom underlying queue: %d", n)
+	}
+	if n := counts["informer"]; n > 0 {
+		log.Printf("informer queues replaced: %d", n)
+	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"encoding/json"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -130,24 +129,13 @@ func TestREADMECommandsWorkInNewModule(t *testing.T) {
 		"ok  \texample.com/controller",
 		"tryout: work queues replaced: 3, of which 2 delivered items\n",
 		"tryout: work queues not replaced because of a custom clock: 1\n",
+		"tryout: work queues not replaced because of a custom underlying queue: 1\n",
 	)
 }
 
-func TestReportCountsEachKindOfQueue(t *testing.T) {
-	dir := newModule(t, "controller")
-	reportFile := filepath.Join(t.TempDir(), "report.json")
-
-	cmd := tryoutCommand(t, dir, "-informers", "-report", reportFile, "-timeout=2m", ".")
+func TestInformersFlagReplacesInformerQueues(t *testing.T) {
+	cmd := tryoutCommand(t, newModule(t, "controller"), "-informers", "-timeout=2m", ".")
 	checkRun(t, cmd, 0, "tryout: informer queues replaced: 2\n")
-
-	var got report
-	data, err := os.ReadFile(reportFile)
-	must(t, err)
-	must(t, json.Unmarshal(data, &got))
-	want := report{Replaced: 3, Exercised: 2, CustomClock: 1, CustomQueue: 1, Informers: 2}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("report mismatch (-want +got):\n%s", diff)
-	}
 }
 
 func TestBuiltProgramUsesTypedqueue(t *testing.T) {
@@ -199,7 +187,6 @@ func TestHelpPrintsUsage(t *testing.T) {
 
 func TestBuildRejectsFlagsThatApplyOnlyToTests(t *testing.T) {
 	dir := t.TempDir()
-	checkRun(t, tryoutCommand(t, dir, "-build", "-report=out"), 1, "-report cannot be used with -build")
 	checkRun(t, tryoutCommand(t, dir, "-build", "-informers"), 1, "-informers cannot be used with -build")
 }
 
