@@ -7,35 +7,51 @@ FUZZTIME ?= 10m
 # .ci/install-tools puts programs that the tests need in bin/.
 export PATH := $(PATH):$(CURDIR)/bin
 
+GOFLAGS := $(shell go env GOFLAGS)
 CONTRIB := contrib/debugpage contrib/etcd contrib/kube contrib/prometheus
-MODULES := . $(CONTRIB) examples test test/conformance
 
 # $(call each,DIRS,COMMAND) runs COMMAND in each of DIRS until one fails.
 each = @for dir in $(1); do echo "$$dir: $(2)"; (cd $$dir && $(2)) || exit 1; done
 
-.PHONY: test lint integration bench conformance soak
+LINT := go mod tidy -diff && go vet ./... && '$(CURDIR)/bin/staticcheck' ./...
+
+.PHONY: test lint integration compatibility bench conformance soak
 
 # Some tests build other modules, which the test cache cannot see: hence -count.
 # The lint target runs vet, so -vet=off avoids running it twice.
 test:
-	$(call each,. $(CONTRIB) examples,go test -race -vet=off -count=1 ./...)
+	$(call each,. $(filter-out contrib/kube,$(CONTRIB)) examples,go test -race -vet=off -count=1 ./...)
+	go -C contrib/kube test -race -vet=off -count=1 -short ./...
 	go -C test test -race -vet=off ./linearizability
 
+# A module that is tested with -race is linted with it too, so that its
+# dependencies are compiled only once.
 lint:
 	@unformatted=$$(gofmt -l .) && test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	go -C test build -o ../bin/ honnef.co/go/tools/cmd/staticcheck golang.org/x/exp/cmd/apidiff
-	$(call each,$(MODULES),go mod tidy -diff && go vet ./... && '$(CURDIR)/bin/staticcheck' ./...)
-	go -C contrib/kube mod tidy -modfile=newest.mod -diff
-	test/apidiff.sh . $(CONTRIB)
+	$(call each,. $(CONTRIB) examples,export GOFLAGS='$(GOFLAGS) -race' && $(LINT))
+	$(call each,test test/conformance,$(LINT))
+	GOFLAGS='$(GOFLAGS) -race' test/apidiff.sh . $(CONTRIB)
 
 integration:
 	$(call each,test test/conformance,go test -vet=off -count=1 ./...)
-	go -C contrib/kube test -modfile=newest.mod -short -vet=off -count=1 .
+
+# These checks compile client-go three more times, so CI runs them only nightly.
+compatibility:
+	go -C contrib/kube mod tidy -modfile=newest.mod -diff
+	go -C contrib/kube test -modfile=newest.mod -vet=off -count=1 -timeout=1h ./...
 
 bench:
 	test/bench/run.sh
 
+conformance: export KUBEBUILDER_ASSETS := $(CURDIR)/bin
+conformance: KUBE_VERSION = $(shell go -C test/conformance list -m -f '{{.Version}}' k8s.io/kubernetes)
 conformance:
+	go -C test/conformance build -o ../../bin/etcd go.etcd.io/etcd/server/v3
+	go -C test/conformance build -o ../../bin/ \
+		-ldflags '-X k8s.io/component-base/version.gitVersion=$(KUBE_VERSION)' \
+		k8s.io/kubernetes/cmd/kube-apiserver
+	go -C contrib/kube test -modfile=newest.mod -short -vet=off -count=1 .
 	go -C test/conformance run . $(SUITES)
 
 soak:

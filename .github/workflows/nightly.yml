@@ -24,6 +24,16 @@ jobs:
           name: failing-inputs
           path: testdata
 
+  compatibility:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+      - run: make compatibility
+
   vulnerabilities:
     runs-on: ubuntu-latest
     timeout-minutes: 30
