@@ -567,3 +567,11 @@ func TestDeltaFIFOReplaceRecordsReplaced(t *testing.T) {
 		return popAll(q)[0].Newest().Type
 	})
 }
+
+func TestDeltaFIFOWithoutKnownObjectsRecordsDelete(t *testing.T) {
+	want := pair[[]deltas]{upstream: nil, typedqueue: []deltas{{{Type: typedqueue.Deleted, Object: a1}}}}
+	compare(t, deltaFIFOs, want, func(q objectQueue[deltas]) []deltas {
+		q.Delete(a1)
+		return popAll(q)
+	})
+}

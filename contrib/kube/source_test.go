@@ -89,6 +89,7 @@ func TestKeyOfIsNamespaceAndName(t *testing.T) {
 func TestSourceReportsEveryChange(t *testing.T) {
 	updatedA := podEvent{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"}
 	deletedB := podEvent{Type: typedqueue.Deleted, Name: "b", Node: "node1"}
+	finalB := podEvent{Type: typedqueue.Deleted, Name: "b", Node: "final"}
 	addedC := podEvent{Type: typedqueue.Added, Name: "c", Node: "node1"}
 
 	tests := []struct {
@@ -101,10 +102,10 @@ func TestSourceReportsEveryChange(t *testing.T) {
 			name: "healthy watch",
 			change: func(server fakeServer) {
 				server.Modify(newPod("a", "node2"))
-				server.Delete(newPod("b", ""))
+				server.Delete(newPod("b", "final"))
 				server.Add(newPod("c", "node1"))
 			},
-			want: []podEvent{updatedA, deletedB, addedC},
+			want: []podEvent{updatedA, finalB, addedC},
 		},
 		{
 			name: "object of another type",

@@ -24,6 +24,7 @@ func TestRateLimitingQueueIsLinearizable(t *testing.T) {
 // A queue is a RateLimitingQueue or its model.
 type queue interface {
 	Add(item int)
+	TryAdd(item int) error
 	AddAll(items ...int)
 	AddAfter(item int, delay time.Duration)
 	AddRateLimited(item int)
@@ -41,21 +42,24 @@ type queue interface {
 
 const (
 	numItems         = 3
+	capacity         = 2
 	immediateRetries = 2         // further failures back off for longDelay
 	longDelay        = time.Hour // outlasts the test
 )
 
 func newQueue() queue {
-	return &typedqueue.RateLimitingQueue[int]{
-		Limiter: typedqueue.NewItemFastSlowRateLimiter[int](0, longDelay, immediateRetries),
-	}
+	q := new(typedqueue.RateLimitingQueue[int])
+	q.Capacity = capacity
+	q.Limiter = typedqueue.NewItemFastSlowRateLimiter[int](0, longDelay, immediateRetries)
+	return q
 }
 
 // delayingWorkload uses only the methods of Queue and DelayingQueue.
 var delayingWorkload = workload[queue]{
 	model: modelOf[queueModel, queue](),
 	produce: func(c *client[queue]) {
-		method := oneOf("Add", "AddAll", "AddAfter", "Cancel", "TryGet", "Done", "Pause", "Len", "Stats")
+		method := oneOf("Add", "TryAdd", "AddAll", "AddAfter", "Cancel",
+			"TryGet", "Done", "Pause", "Len", "Stats")
 		callQueue(c, method, rand.N(numItems))
 	},
 	consume: func(c *client[queue]) {
@@ -68,7 +72,7 @@ var delayingWorkload = workload[queue]{
 var retryWorkload = workload[queue]{
 	model: modelOf[queueModel, queue](),
 	produce: func(c *client[queue]) {
-		method := oneOf("Add", "AddRateLimited", "Forget", "NumRequeues", "Cancel", "Stats")
+		method := oneOf("Add", "TryAdd", "AddRateLimited", "Forget", "NumRequeues", "Cancel", "Stats")
 		callQueue(c, method, rand.N(numItems))
 	},
 	consume: func(c *client[queue]) {
@@ -83,6 +87,8 @@ func callQueue(c *client[queue], method string, item int) {
 	switch method {
 	case "Add":
 		c.do(name, func(q queue) { q.Add(item) })
+	case "TryAdd":
+		c.query(name, func(q queue) any { return q.TryAdd(item) })
 	case "AddAll":
 		other := rand.N(numItems)
 		c.do(fmt.Sprintf("AddAll(%d, %d)", item, other), func(q queue) { q.AddAll(item, other) })
@@ -195,6 +201,21 @@ func (m *queueModel) Add(item int) {
 	}
 }
 
+// TryAdd need not report a shutdown, which happens after the producers finish.
+func (m *queueModel) TryAdd(item int) error {
+	var counted []int
+	for i, s := range m.items {
+		if s.dirty || s.processing {
+			counted = append(counted, i)
+		}
+	}
+	if len(counted) >= capacity && !slices.Contains(counted, item) {
+		return typedqueue.ErrFull
+	}
+	m.Add(item)
+	return nil
+}
+
 func (m *queueModel) AddAll(items ...int) {
 	for _, item := range items {
 		m.Add(item)
@@ -297,6 +318,7 @@ func (m *queueModel) Stats() typedqueue.Stats {
 func TestQueueMutantsAreCaught(t *testing.T) {
 	delayingWorkload.checkDetects(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
 	delayingWorkload.checkDetects(t, func() queue { return lossyGet{queue: newQueue()} })
+	delayingWorkload.checkDetects(t, func() queue { return nonAtomicTryAdd{queue: newQueue()} })
 	retryWorkload.checkDetects(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
 }
 
@@ -320,6 +342,18 @@ func (q lossyGet) GetContext(ctx context.Context) (int, error) {
 		return 0, ctx.Err()
 	}
 	return item, err
+}
+
+// nonAtomicTryAdd checks for room in one critical section and adds in another.
+type nonAtomicTryAdd struct{ queue }
+
+func (q nonAtomicTryAdd) TryAdd(item int) error {
+	if s := q.Stats(); s.Ready+s.Processing+s.Delayed >= capacity {
+		return q.queue.TryAdd(item)
+	}
+	runtime.Gosched()
+	q.Add(item)
+	return nil
 }
 
 // nonAtomicCancel resets the failure count in a second critical section, which
