@@ -399,6 +399,31 @@ func TestRequeueAfterDoesNotShortenDebounceFromItsAttempt(t *testing.T) {
 
 // Discards.
 
+func TestTwentyAttemptsOutlastAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const numItems, numBad = 10_000, 10
+		r := newTestRunner[int]()
+		r.Queue.Limiter = nil // use the default backoff
+		r.MaxAttempts = 20
+		callsInOutage := 0
+		r.Process = func(_ context.Context, item int) error {
+			if elapsed() < 5*time.Minute {
+				callsInOutage++
+				return errDiskFull
+			}
+			if item < numBad {
+				return errTest
+			}
+			return nil
+		}
+		r.Queue.AddAll(numberedItems(numItems)...)
+
+		checkErrorIs(t, "RunUntilIdle()", r.RunUntilIdle(t.Context()), errTest)
+		checkEqual(t, "Discarded", r.Queue.Stats().Discarded, numBad)
+		checkBetween(t, "calls during the outage", callsInOutage, 11*numItems, 13*numItems)
+	})
+}
+
 func TestMaxAttemptsDoesNotRelyOnTheLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestRunner[string]()

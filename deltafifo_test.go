@@ -58,6 +58,17 @@ func TestDeltaFIFOKeepsPositionOfPendingKey(t *testing.T) {
 	checkEqual(t, "Keys()", q.Keys(), []string{"a", "b"})
 }
 
+func TestDeltaFIFOListsNewestObjectOfEachPendingKey(t *testing.T) {
+	q := NewDeltaFIFO(revisionKey)
+	q.Replace([]revision{c1, b1, a1})
+	q.Update(a2)
+	q.Delete(b2)
+	popWith(q, func() error {
+		checkEqual(t, "List() while c is in flight", q.List(), []revision{b2, a2})
+		return nil
+	})
+}
+
 func TestDeltaFIFOCoalescesChangesOfSameType(t *testing.T) {
 	q := NewDeltaFIFO(revisionKey)
 	q.Coalesce = true

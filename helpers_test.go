@@ -52,8 +52,6 @@ func checkBetween[T int | time.Duration](t testing.TB, what string, got, low, hi
 	t.Helper()
 	if got < low || got > high {
 		t.Errorf("%s = %v, want %v to %v", what, got, low, high)
-	} else {
-		t.Logf("%s = %v", what, got)
 	}
 }
 
@@ -177,6 +175,8 @@ func addMethods[T comparable]() map[string]func(*RateLimitingQueue[T], T) {
 	return map[string]func(queue, T){
 		"Add":                        func(q queue, x T) { q.Add(x) },
 		"AddAll":                     func(q queue, x T) { q.AddAll(x) },
+		"TryAdd":                     func(q queue, x T) { q.TryAdd(x) },
+		"AddContext":                 func(q queue, x T) { q.AddContext(context.Background(), x) },
 		"AddWithPriority":            func(q queue, x T) { q.AddWithPriority(x, 0) },
 		"AddAfter":                   func(q queue, x T) { q.AddAfter(x, time.Second) },
 		"AddAfter without delay":     func(q queue, x T) { q.AddAfter(x, 0) },
@@ -419,7 +419,7 @@ func checkIncomplete(t *testing.T, err error, want IncompleteError[string]) {
 	t.Helper()
 	got, ok := err.(*IncompleteError[string])
 	if !ok {
-		t.Errorf("RunUntilIdle() = %v, want %v", err, &want)
+		t.Errorf("result of the run = %v, want %v", err, &want)
 		return
 	}
 	slices.Sort(got.Remaining)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 )
 
 // Applying changes.
@@ -31,6 +32,23 @@ func TestInformerAppliesListAndWatch(t *testing.T) {
 		sink.Delete(b1)
 		events.check(t, onAdd(c1), onUpdate(a1, a2), onDelete(b1))
 		checkStoreContents(t, inf.Store(), a2, c1)
+	})
+}
+
+func TestOnDeleteGetsFinalStateOrElseStoredVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		events := recordEvents(inf, 0)
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1, b1, c1})
+		events.check(t, onInitialAdd(a1), onInitialAdd(b1), onInitialAdd(c1))
+
+		keyOnly := revision{Key: "b"}
+		sink.Delete(a2)
+		sink.Delete(keyOnly)
+		sink.(interface{ DeleteKey(string) }).DeleteKey("c")
+		events.check(t, onDelete(a2), onDelete(keyOnly), onDelete(c1))
+		checkEqual(t, "Len()", inf.Store().Len(), 0)
 	})
 }
 
@@ -279,6 +297,31 @@ func TestInformerWaitSyncedAndRefreshBlockWhileNotRunning(t *testing.T) {
 	})
 }
 
+func TestInformerFailureReachesWaitersAsOrdinaryError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := selfKeyedInformer(func(context.Context, Sink[string]) error {
+			time.Sleep(time.Second)
+			return Terminal(errTest)
+		})
+		checkFails := func(what string, call func(context.Context) error) {
+			err := call(t.Context())
+			checkErrorIs(t, what, err, errTest)
+
+			backend := fakeBackend[string]{results: []error{err}}
+			outer := newTestRunner(what)
+			outer.Process = backend.call
+			runToSuccess(t, outer) // a Terminal error would not be retried
+		}
+
+		var waiters sync.WaitGroup
+		waiters.Go(func() { checkFails("WaitSynced()", inf.WaitSynced) })
+		waiters.Go(func() { checkFails("Refresh()", inf.Refresh) })
+		checkFails("Run()", inf.Run)
+		waiters.Wait()
+		checkFails("WaitSynced() after Run", inf.WaitSynced)
+	})
+}
+
 func TestInformerRefreshObservesEarlierWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const listTime = time.Second
@@ -463,6 +506,26 @@ func TestHandlerMayRegisterHandlersAndQueues(t *testing.T) {
 	})
 }
 
+func TestHandlerMayRemoveItselfAndOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		calls := 0
+		var removeSelf, removeNext func()
+		removeSelf = inf.AddHandler(handleAllWith(func(handlerCall) {
+			calls++
+			removeSelf()
+			removeSelf() // has no further effect
+			removeNext()
+		}))
+		removeNext = inf.AddHandler(handleAllWith(func(handlerCall) { calls++ }))
+		kept := recordEvents(inf, 0)
+
+		inf.start(t.Context()).Replace([]revision{a1, b1})
+		kept.check(t, onInitialAdd(a1), onInitialAdd(b1))
+		checkEqual(t, "calls to the removed handlers", calls, 1)
+	})
+}
+
 func TestSlowHandlerSkipsVersionsButNoDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inf := newWatchInformer()
@@ -619,7 +682,7 @@ func TestFeedPutsChangesAheadOfResync(t *testing.T) {
 
 func TestFeedFuncAddsItemsOfOldAndNewVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		owners := map[revision][]string{a1: {"ann", "bob"}, a2: {"bob", "eve"}}
+		owners := map[revision][]string{a1: {"ann", "bob"}, a2: {"bob", "eve"}, a3: {"joe"}}
 		inf := newWatchInformer()
 		var q Queue[string]
 		FeedFunc(inf.revisionInformer, &q, func(_ string, r revision) []string { return owners[r] })
@@ -631,8 +694,8 @@ func TestFeedFuncAddsItemsOfOldAndNewVersion(t *testing.T) {
 		sink.Update(a2)
 		checkFed(t, &q, fedChange("ann"), fedChange("bob"), fedChange("eve"))
 
-		sink.Delete(revision{Key: "a"})
-		checkFed(t, &q, fedChange("bob"), fedChange("eve"))
+		sink.Delete(a3)
+		checkFed(t, &q, fedChange("bob"), fedChange("eve"), fedChange("joe"))
 	})
 }
 
@@ -691,6 +754,36 @@ func TestFeedHoldsItemsOfShutDownQueueUntilSync(t *testing.T) {
 		if !shutDown {
 			t.Error("shutdown reported by second Get = false, want true")
 		}
+	})
+}
+
+func TestRemovingFeedBeforeSyncEndsItsPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q Queue[string]
+		remove := inf.Feed(&q)
+		q.Add("manual")
+
+		remove()
+		sink := inf.start(t.Context())
+		checkFed(t, &q, fedChange("manual"))
+
+		sink.Replace([]revision{a1})
+		checkFed(t, &q)
+	})
+}
+
+func TestRunningInformerDoesNotRetainQueueOfRemovedFeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		q := new(Queue[string])
+		remove := inf.Feed(q)
+		inf.start(t.Context()).Replace([]revision{a1})
+		checkFed(t, q, fedBackground("a"))
+
+		remove()
+		checkGarbageCollected(t, weak.Make(q))
+		runtime.KeepAlive(remove)
 	})
 }
 

@@ -3,6 +3,7 @@ package typedqueue
 import (
 	"context"
 	"path"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -346,6 +347,42 @@ func TestDrainAccountsForEveryItemWhileWorkersRun(t *testing.T) {
 		}
 		if both > numWorkers {
 			t.Errorf("%d items were both processed and returned, want at most %d", both, numWorkers)
+		}
+	}
+}
+
+func TestTryAddThatRacesWithDrainLosesNoItem(t *testing.T) {
+	const numItems = 10
+	for round := range 1000 {
+		var q Queue[int]
+		var accepted, processed []int
+		ctx, cancel := context.WithCancel(t.Context())
+
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for item := range q.Consume(t.Context()) {
+				processed = append(processed, item)
+			}
+		})
+		var remaining []int
+		for item := range numItems {
+			if item == round%numItems {
+				wg.Go(func() { remaining = q.Drain(ctx) })
+				go cancel()
+			}
+			if err := q.TryAdd(item); err == nil {
+				accepted = append(accepted, item)
+			} else {
+				checkErrorIs(t, "TryAdd()", err, ErrShutDown)
+			}
+			runtime.Gosched()
+		}
+		wg.Wait()
+		cancel()
+
+		got := slices.Sorted(SetOf(slices.Concat(processed, remaining)...).All())
+		if !slices.Equal(got, accepted) {
+			t.Fatalf("processed %v and returned %v, but accepted %v", processed, remaining, accepted)
 		}
 	}
 }

@@ -2,9 +2,12 @@ package typedqueue
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -247,4 +250,219 @@ func TestRunnerLogsInformerThatWasNeverStarted(t *testing.T) {
 				`perhaps by an informer that is not in Runner.Informers"`,
 		})
 	})
+}
+
+// Volume.
+
+func TestLogOfOutageIsBoundedAndCountsWhatItSuppresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const numItems = 10_000
+		var log logRecorder
+		r := newTestRunner(numberedItems(numItems)...)
+		r.Process = alwaysReturn[int](errTest)
+		r.Logger = log.jsonLogger()
+
+		runAndStopAfter(t, r, 10*time.Minute)
+		checkBetween(t, "number of log lines", len(log.lines()), logBurst, 100)
+
+		warnings := 0
+		for _, line := range decodeLog(t, &log) {
+			switch line.Msg {
+			case "typedqueue: attempt failed":
+				warnings++
+			case "typedqueue: log lines suppressed":
+				warnings += line.Count
+			}
+		}
+		checkEqual(t, "warnings for the 1st, 2nd, 4th and 8th failures", warnings, 4*numItems)
+	})
+}
+
+func TestEachLogMessageHasItsOwnBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const numFailing = logBurst + 5
+		results := append(slices.Repeat([]error{errTest}, numFailing), RetryAfter(time.Second, errTest))
+		backend := fakeBackend[int]{results: results}
+		r := newTestRunner(numberedItems(len(results))...)
+		r.Process = backend.call
+		log := recordRunnerLog(r)
+
+		runToSuccess(t, r)
+		checkEqual(t, "log after the burst", log.lines()[logBurst:], []string{
+			`level=WARN msg="typedqueue: attempt postponed" item=25 err="test error" attempt=1 retryIn=1s`,
+			`level=WARN msg="typedqueue: log lines suppressed" count=5 like="typedqueue: attempt failed"`,
+		})
+	})
+}
+
+func TestLogNamesEveryDiscardedItem(t *testing.T) {
+	runs := map[string]func(context.Context, *Runner[int]){
+		"by the end of the run": func(ctx context.Context, r *Runner[int]) { r.RunUntilIdle(ctx) },
+		"within ten seconds": func(ctx context.Context, r *Runner[int]) {
+			go r.Run(ctx)
+			advanceTime(10 * time.Second)
+		},
+	}
+	for name, run := range runs {
+		runInBubble(t, name, func(t *testing.T) {
+			items := numberedItems(logBurst + 2*maxItemsPerSummary + 1)
+			var log logRecorder
+			r := newTestRunner(items...)
+			r.Process = alwaysReturn[int](Terminal(errDiskFull))
+			r.Logger = log.jsonLogger()
+			run(t.Context(), r)
+
+			var named []int
+			for _, line := range decodeLog(t, &log) {
+				if line.Item != nil {
+					named = append(named, *line.Item)
+				} else {
+					named = append(named, line.Items...)
+					checkEqual(t, "errors in a summary", line.Errs, []string{"disk full"})
+				}
+			}
+			checkEqual(t, "named items", named, items)
+			checkEqual(t, "number of log lines", len(log.lines()), logBurst+3)
+		})
+	}
+}
+
+// Items that contain pointers.
+
+// Formatting a map while a worker writes it would crash the process. Such a read
+// shows as the map's contents in the output, and also to the race detector.
+func TestNothingReadsThroughAnItem(t *testing.T) {
+	type wrapper struct{ Job any }
+	shapes := map[string]func(*mutableJob) any{
+		"pointer":         func(j *mutableJob) any { return j },
+		"struct":          func(j *mutableJob) any { return struct{ Job *mutableJob }{j} },
+		"nested":          func(j *mutableJob) any { return [1]wrapper{{Job: wrapper{Job: j}}} },
+		"nested Stringer": func(j *mutableJob) any { return wrapper{Job: (*stringerJob)(j)} },
+	}
+	loggers := map[string]func(*logRecorder) *slog.Logger{
+		"text": (*logRecorder).logger,
+		"JSON": (*logRecorder).jsonLogger,
+	}
+	for shape, newItem := range shapes {
+		for format, newLogger := range loggers {
+			runInBubble(t, shape+"/"+format, func(t *testing.T) {
+				var log logRecorder
+				err := failInEveryWay(t, newLogger(&log), newItem)
+				output := fmt.Sprintf("%s\n%+v", strings.Join(log.lines(), "\n"), err)
+
+				if strings.Contains(output, jobContents) {
+					t.Errorf("output contains %q:\n%s", jobContents, output)
+				}
+				for _, want := range []string{
+					"still running", "not in the batch", "attempt failed", "errs", "first failure",
+				} {
+					if !strings.Contains(output, want) {
+						t.Errorf("output lacks %q:\n%s", want, output)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyTheWorkerThatHoldsAnItemCallsItsMethods(t *testing.T) {
+	shapes := map[string]func(*mutableJob) any{
+		"String":   func(j *mutableJob) any { return (*stringerJob)(j) },
+		"LogValue": func(j *mutableJob) any { return logValuerJob{j} },
+	}
+	for shape, newItem := range shapes {
+		runInBubble(t, shape, func(t *testing.T) {
+			var log logRecorder
+			err := failInEveryWay(t, log.logger(), newItem)
+
+			for _, line := range append(log.lines(), err.Error()) {
+				held := strings.Contains(line, `msg="typedqueue: attempt failed"`) ||
+					strings.Contains(line, `msg="typedqueue: item discarded"`)
+				if got := strings.Contains(line, jobContents); got != held {
+					t.Errorf("method called = %t, want %t, for: %s", got, held, line)
+				}
+			}
+		})
+	}
+}
+
+func TestImmutableItemsAreDescribedInFull(t *testing.T) {
+	for _, item := range []any{nil, a1, [1]any{"a"}, (*int)(nil), time.Now(), netip.IPv6Loopback()} {
+		if got := describe(item); got != item {
+			t.Errorf("describe(%v) = %v, want the item itself", item, got)
+		}
+	}
+}
+
+// Helpers.
+
+// jsonLogger returns a logger that writes to r in JSON format.
+func (r *logRecorder) jsonLogger() *slog.Logger {
+	return slog.New(slog.NewJSONHandler(r, nil))
+}
+
+// A decodedLine is a line from the JSON log of a Runner[int].
+type decodedLine struct {
+	Msg   string
+	Count int
+	Item  *int
+	Items []int
+	Errs  []string
+}
+
+func decodeLog(t *testing.T, log *logRecorder) []decodedLine {
+	t.Helper()
+	lines := log.lines()
+	decoded := make([]decodedLine, len(lines))
+	for i, line := range lines {
+		if err := json.Unmarshal([]byte(line), &decoded[i]); err != nil {
+			t.Fatalf("decoding %q: %v", line, err)
+		}
+	}
+	return decoded
+}
+
+// A mutableJob is written by its attempts, under the key jobContents.
+type mutableJob struct{ State map[string]int }
+
+const jobContents = "contents of the job"
+
+type stringerJob mutableJob
+
+func (j *stringerJob) String() string { return fmt.Sprint(j.State) }
+
+type logValuerJob struct{ job *mutableJob }
+
+func (j logValuerJob) LogValue() slog.Value { return slog.AnyValue(j.job.State) }
+
+// failInEveryWay provokes each message that names an item. Every job is slow,
+// reports an error for another job, is retried without backoff and is then
+// discarded. It returns the result of RunUntilIdle.
+func failInEveryWay(t *testing.T, logger *slog.Logger, newItem func(*mutableJob) any) error {
+	const numJobs = logBurst + 2 // so that some discards are summarized
+	r := newTestRunner[any]()
+	r.Queue.Limiter = fixedBackoff[any](0)
+	r.Logger = logger
+	r.Workers = numJobs
+	r.MaxAttempts = 2
+	r.BatchSize = 1
+
+	var items []any
+	jobs := make(map[any]*mutableJob)
+	for range numJobs {
+		job := &mutableJob{State: map[string]int{jobContents: 0}}
+		item := newItem(job)
+		items = append(items, item)
+		jobs[item] = job
+	}
+	r.Queue.AddAll(items...)
+
+	r.ProcessBatch = func(_ context.Context, batch []any) error {
+		job := jobs[batch[0]]
+		job.State[jobContents]++
+		time.Sleep(2 * slowThreshold)
+		job.State[jobContents]++
+		return ItemErrors[any]{batch[0]: errTest, items[0]: errTest}
+	}
+	return r.RunUntilIdle(t.Context())
 }

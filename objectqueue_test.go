@@ -147,6 +147,28 @@ func TestPopLoopOutlastsFailuresAndEndsAtShutDown(t *testing.T) {
 	})
 }
 
+func TestPopLoopRecoversPanicAndRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFIFO(revisionKey)
+		q.Add(a1)
+		q.ShutDown()
+
+		value := Terminal(errTest) // a marker has no effect as a panic value
+		var reported error
+		process := func(string, revision, bool) error {
+			if reported == nil {
+				panic(value)
+			}
+			return nil
+		}
+
+		err := q.PopLoop(t.Context(), process, func(_ string, err error) { reported = err })
+		checkErrorIs(t, "PopLoop()", err, nil)
+		checkRecoveredPanic(t, reported, value)
+		checkEqual(t, "Succeeded", q.Stats().Succeeded, 1)
+	})
+}
+
 func TestPopLoopKeepsUnfinishedObjectsWhenContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := NewFIFO(revisionKey)
@@ -260,9 +282,32 @@ func TestPopCountsConsecutiveFailures(t *testing.T) {
 			})
 
 			when := fmt.Sprintf(" after attempt %d", i+1)
-			checkEqual(t, "NumRequeues"+when, limiter.NumRequeues("a"), attempt.wantFailures)
+			checkEqual(t, "NumRequeues"+when, q.NumRequeues("a"), attempt.wantFailures)
+			checkEqual(t, "Limiter.NumRequeues"+when, limiter.NumRequeues("a"), attempt.wantFailures)
 			checkEqual(t, "Failing"+when, q.Stats().Failing > 0, attempt.wantFailures > 0)
 		}
+	})
+}
+
+func TestForgetAfterPartialProgressRestartsBackoff(t *testing.T) {
+	forBothFIFOs(t, func(t *testing.T, q eitherFIFO) {
+		q.setLimiter(NewItemExponentialFailureRateLimiter[string](time.Second, time.Minute))
+		q.Add(a1)
+		for range 10 {
+			popWith(q, returning(errTest))
+		}
+
+		popWith(q, func() error {
+			checkEqual(t, "NumRequeues() during the attempt", q.NumRequeues("a"), 10)
+			q.Forget("a")
+			return errTest
+		})
+		checkEqual(t, "NumRequeues() after the attempt", q.NumRequeues("a"), 1)
+
+		start := time.Now()
+		q.Forget("a") // does not end the backoff
+		popWith(q, returning(nil))
+		checkEqual(t, "backoff", time.Since(start), time.Second)
 	})
 }
 
@@ -585,6 +630,8 @@ func TestInvalidKeyPanicsAndChangesNothing(t *testing.T) {
 		"Index.Keys":           func(key any) { index.Keys(key) },
 		"FIFO.AddIfNotPresent": fifo.AddIfNotPresent,
 		"FIFO.DeleteKey":       fifo.DeleteKey,
+		"FIFO.Forget":          fifo.Forget,
+		"FIFO.NumRequeues":     func(key any) { fifo.NumRequeues(key) },
 		"FIFO.Get":             func(key any) { fifo.Get(key) },
 		"DeltaFIFO.DeleteKey":  deltaFIFO.DeleteKey,
 		"DeltaFIFO.Get":        func(key any) { deltaFIFO.Get(key) },
@@ -729,6 +776,8 @@ var popEndings = []struct {
 type fifoMethods interface {
 	Sink[revision]
 	DeleteKey(key string)
+	Forget(key string)
+	NumRequeues(key string) int
 	Len() int
 	Keys() []string
 	Stats() Stats

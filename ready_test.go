@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,6 +82,51 @@ func TestGroupsAreServedRoundRobin(t *testing.T) {
 	q := Queue[string]{GroupBy: path.Dir}
 	q.AddAll("a/1", "a/2", "a/3", "b/1", "c/1", "c/2", "b/2")
 	checkDeliveryOrder(t, &q, "a/1", "b/1", "c/1", "a/2", "b/2", "c/2", "a/3")
+}
+
+func TestGroupsShareWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[string]()
+		r.Queue.GroupBy = path.Dir
+		r.Workers = 8
+		for i := range 1000 {
+			r.Queue.Add(fmt.Sprint("slow/", i))
+		}
+		var quick sync.WaitGroup
+		for i := range 100 {
+			quick.Add(1)
+			r.Queue.Add(fmt.Sprint("quick/", i))
+		}
+		r.Process = func(ctx context.Context, item string) error {
+			if path.Dir(item) == "slow" {
+				sleep(ctx, 30*time.Second)
+				return nil
+			}
+			time.Sleep(100 * time.Millisecond)
+			quick.Done()
+			return nil
+		}
+
+		go r.Run(t.Context())
+		quick.Wait()
+		checkEqual(t, "time for the quick group", elapsed(), 2500*time.Millisecond)
+	})
+}
+
+func TestGroupWithHungAttemptDoesNotStarve(t *testing.T) {
+	const backlog = 1000
+	q := Queue[string]{GroupBy: path.Dir}
+	addAndGet(t, &q, "a/hung")
+	q.Add("a/next")
+	for i := range backlog {
+		q.Add(fmt.Sprint("b/", i))
+	}
+
+	overtaken := 0
+	for completeNext(&q) != "a/next" {
+		overtaken++
+	}
+	checkBetween(t, "deliveries ahead of the hung group", overtaken, 1, backlog/2)
 }
 
 func TestSmallGroupWaitsOneRoundWhateverTheBacklog(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -179,18 +180,21 @@ func TestInvalidRunnerPanicsBeforeStarting(t *testing.T) {
 
 			checkPanics(t, tt.want, func() { r.Run(t.Context()) })
 			checkPanics(t, tt.want, func() { r.RunUntilIdle(t.Context()) })
+			checkPanics(t, tt.want, func() { r.RunWhile(t.Context(), blockUntilDone) })
 			checkEqual(t, "Stats", q.Stats(), Stats{Ready: 1, Adds: 1})
 		})
 	}
 }
 
-func TestRunnerPanicsOnNilContext(t *testing.T) {
+func TestRunnerPanicsOnNilArgument(t *testing.T) {
 	r := newTestRunner("a")
 	r.Process = alwaysReturn[string](nil)
 
 	var ctx context.Context
 	checkPanics(t, "nil context", func() { r.Run(ctx) })
 	checkPanics(t, "nil context", func() { r.RunUntilIdle(ctx) })
+	checkPanics(t, "nil context", func() { r.RunWhile(ctx, blockUntilDone) })
+	checkPanics(t, "nil produce", func() { r.RunWhile(t.Context(), nil) })
 	checkEqual(t, "Stats", r.Queue.Stats(), Stats{Ready: 1, Adds: 1})
 }
 
@@ -430,27 +434,95 @@ func TestRunWaitsForOnFailure(t *testing.T) {
 
 // Finishing.
 
-func TestDrainWaitsForRunnerRetriesAndFollowUps(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{
-			results: []error{errTest, RetryAfter(30*time.Second, errTest), RequeueAfter(time.Hour)},
-		}
-		r := newTestRunner("first stage")
-		r.Workers = 2
-		r.Process = func(ctx context.Context, item string) error {
-			if item == "first stage" {
-				r.Queue.Add("second stage")
-				return nil
+func TestFinishingWaitsForRetriesAndFollowUps(t *testing.T) {
+	for name, finish := range finishMethods {
+		runInBubble(t, name, func(t *testing.T) {
+			backend := fakeBackend[string]{
+				results: []error{errTest, RetryAfter(30*time.Second, errTest), RequeueAfter(0)},
 			}
-			return backend.call(ctx, item)
-		}
-		go runUntilShutDown(t, r)
+			r := newTestRunner("first stage")
+			r.Workers = 2
+			r.Process = func(ctx context.Context, item string) error {
+				if item == "first stage" {
+					r.Queue.Add("second stage")
+					return nil
+				}
+				return backend.call(ctx, item)
+			}
 
-		checkEqual(t, "Drain", r.Queue.Drain(t.Context()), nil)
-		checkEqual(t, "end of Drain", elapsed(), 31*time.Second)
-		checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 31))
+			finish(t, r)
+			checkEqual(t, "end of the run", elapsed(), 31*time.Second)
+			checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 31, 31))
+		})
+	}
+}
+
+func TestFinishingDoesNotRepeatPeriodicWork(t *testing.T) {
+	for name, finish := range finishMethods {
+		runInBubble(t, name, func(t *testing.T) {
+			r := newTestRunner[string]()
+			for i := range 100 {
+				r.Queue.Add(strconv.Itoa(i))
+			}
+			r.Process = func(context.Context, string) error {
+				time.Sleep(time.Second)
+				return RequeueAfter(time.Minute)
+			}
+
+			finish(t, r)
+			checkEqual(t, "end of the run", elapsed(), 100*time.Second)
+		})
+	}
+}
+
+func TestPeriodicWorkResumesAfterFinishing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: time.Minute, results: []error{RequeueAfter(time.Second)}}
+		r := newTestRunner("periodic", "other")
+		r.Process = backend.call
+
+		runToSuccess(t, r)
 		synctest.Wait()
+		checkDeliveryOrder(t, r.Queue, "periodic")
 	})
+}
+
+func TestFinishingEndsBatchWait(t *testing.T) {
+	for name, finish := range finishMethods {
+		runInBubble(t, name, func(t *testing.T) {
+			var backend fakeBackend[[]string]
+			r := newTestRunner("a")
+			r.ProcessBatch = backend.call
+			r.BatchSize = 2
+			r.BatchWait = time.Minute
+
+			finish(t, r)
+			checkEqual(t, "call times", backend.starts, atSeconds(0))
+		})
+	}
+}
+
+func TestDrainAndRunWhileEndOnlyDebounceDelays(t *testing.T) {
+	const wait = 5 * time.Minute
+	for _, name := range []string{"Drain", "RunWhile"} {
+		runInBubble(t, name, func(t *testing.T) {
+			var backend fakeBackend[string]
+			r := newTestRunner[string]()
+			r.Process = backend.call
+			q := r.Queue
+			q.MinInterval = 10 * time.Second
+			addAndGet(t, q, "recent")
+			q.Done("recent")
+			q.Debounce("recent", wait, 0)
+			q.Debounce("second", 2*wait, 0)
+			q.Debounce("first", wait, 0)
+			time.AfterFunc(time.Second, func() { q.Debounce("late", wait, 0) })
+
+			finishMethods[name](t, r)
+			checkEqual(t, "items", backend.args, []string{"first", "second", "late", "recent"})
+			checkEqual(t, "call times", backend.starts, atSeconds(0, 0, 1, 10))
+		})
+	}
 }
 
 func TestRunUntilIdleWaitsForDebounceAndPause(t *testing.T) {
@@ -648,6 +720,123 @@ func TestRunUntilIdleSucceedsIfCancellationCutsNothingShort(t *testing.T) {
 		if err := r.RunUntilIdle(stopAfter(t, time.Second)); err != nil {
 			t.Errorf("RunUntilIdle() = %v, want nil", err)
 		}
+	})
+}
+
+// RunWhile.
+
+func TestRunWhileProcessesItemsAsTheyAreProduced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: time.Second}
+		r := newTestRunner[string]()
+		r.Queue.Capacity = 1
+		r.Process = backend.call
+		r.Workers = 2
+
+		err := r.RunWhile(t.Context(), func(ctx context.Context) error {
+			time.Sleep(time.Minute) // an idle queue must not end the run
+			return errors.Join(r.Queue.AddContext(ctx, "a"), r.Queue.AddContext(ctx, "b"))
+		})
+		checkErrorIs(t, "RunWhile()", err, nil)
+		checkEqual(t, "call times", backend.starts, atSeconds(60, 61))
+		checkEqual(t, "end of the run", elapsed(), 62*time.Second)
+		checkErrorIs(t, "TryAdd() after the run", r.Queue.TryAdd("c"), nil)
+	})
+}
+
+func TestRunWhileFinishesAcceptedWorkHoweverProduceEnds(t *testing.T) {
+	tests := []struct {
+		name      string
+		end       func() error
+		wantCause error
+	}{
+		{name: "nil", end: returning(nil)},
+		{name: "error", end: returning(errDiskFull), wantCause: errDiskFull},
+		{name: "own cancellation", end: returning(context.Canceled), wantCause: context.Canceled},
+		{name: "panic", end: func() error { panic(errDiskFull) }, wantCause: errDiskFull},
+		{
+			name: "Goexit",
+			end: func() error {
+				runtime.Goexit()
+				return nil
+			},
+			wantCause: errGoexit,
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			backend := fakeBackend[string]{results: []error{Terminal(errTest), errTest}}
+			r := newTestRunner[string]()
+			r.Process = backend.call
+
+			err := r.RunWhile(t.Context(), func(context.Context) error {
+				r.Queue.AddAll("discarded", "retried")
+				return tt.end()
+			})
+			checkIncomplete(t, err, IncompleteError[string]{
+				Failed: []Failure[string]{{Item: "discarded", Err: errTest, Attempt: 1, Discarded: true}},
+				Cause:  tt.wantCause,
+			})
+			checkEqual(t, "Succeeded", r.Queue.Stats().Succeeded, 1)
+		})
+	}
+}
+
+// The queue is empty and produce returns nil, but the input was cut short.
+func TestRunWhileCancelsAndWaitsForProduceIfRunEndsEarly(t *testing.T) {
+	tests := []struct {
+		name  string
+		setup func(r *Runner[string], cancel func())
+		want  error
+	}{
+		{
+			name:  "canceled",
+			setup: func(_ *Runner[string], cancel func()) { time.AfterFunc(time.Second, cancel) },
+			want:  context.Canceled,
+		},
+		{
+			name:  "ShutDown",
+			setup: func(r *Runner[string], _ func()) { time.AfterFunc(time.Second, r.Queue.ShutDown) },
+			want:  ErrShutDown,
+		},
+		{
+			name: "informer failed",
+			setup: func(r *Runner[string], _ func()) {
+				r.Informers = []Runnable{fakeRunnable{run: func(context.Context) error {
+					time.Sleep(time.Second)
+					return errTest
+				}}}
+			},
+			want: errTest,
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestRunner[string]()
+			r.Process = alwaysReturn[string](nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			tt.setup(r, cancel)
+
+			err := r.RunWhile(ctx, func(ctx context.Context) error {
+				<-ctx.Done()
+				time.Sleep(time.Minute)
+				return nil
+			})
+			checkIncomplete(t, err, IncompleteError[string]{Cause: tt.want})
+			checkEqual(t, "end of the run", elapsed(), 61*time.Second)
+		})
+	}
+}
+
+func TestRunWhileReportsBothProduceErrorAndHardStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = alwaysReturn[string](errTest)
+
+		err := r.RunWhile(stopAfter(t, time.Minute), func(context.Context) error { return errDiskFull })
+		checkIncomplete(t, err, IncompleteError[string]{Remaining: []string{"a"}, Cause: errStopped})
+		checkErrorIs(t, "RunWhile()", err, errDiskFull)
 	})
 }
 
@@ -867,7 +1056,54 @@ func TestInformerFailureEndsRun(t *testing.T) {
 	}
 }
 
+func TestRunnerCanRunAgainAfterItsInformerFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listErr := Terminal(errTest)
+		inf := selfKeyedInformer(ListSource(func(context.Context) ([]string, error) {
+			return []string{"a"}, listErr
+		}))
+		var backend fakeBackend[string]
+		r := newTestRunner[string]()
+		r.Process = backend.call
+		inf.Feed(r.Queue)
+
+		// Start late, so that WaitSynced is sure to see the previous failure.
+		runLate := func(ctx context.Context) error {
+			time.Sleep(time.Second)
+			return inf.Run(ctx)
+		}
+		r.Informers = []Runnable{fakeRunnable{run: runLate, waitSynced: inf.WaitSynced}}
+		checkErrorIs(t, "first Run()", r.Run(t.Context()), errTest)
+
+		listErr = nil
+		runToSuccess(t, r)
+		checkEqual(t, "items", backend.args, []string{"a"})
+	})
+}
+
 // Helpers.
+
+// finishMethods holds, by name, every way to run a Runner until its work is
+// finished. Each reports an error unless all of it succeeds within an hour.
+var finishMethods = map[string]func(*testing.T, *Runner[string]){
+	"RunUntilIdle": func(t *testing.T, r *Runner[string]) {
+		checkErrorIs(t, "RunUntilIdle()", r.RunUntilIdle(stopAfter(t, time.Hour)), nil)
+	},
+	"RunWhile": func(t *testing.T, r *Runner[string]) {
+		produce := func(context.Context) error {
+			synctest.Wait()
+			return nil
+		}
+		checkErrorIs(t, "RunWhile()", r.RunWhile(stopAfter(t, time.Hour), produce), nil)
+	},
+	"Drain": func(t *testing.T, r *Runner[string]) {
+		var run sync.WaitGroup
+		run.Go(func() { runUntilShutDown(t, r) })
+		synctest.Wait()
+		checkEqual(t, "Drain", r.Queue.Drain(stopAfter(t, time.Hour)), nil)
+		run.Wait()
+	},
+}
 
 // A fakeRunnable implements Runnable with functions. If waitSynced is nil, it
 // is synced from the start.

@@ -3,11 +3,13 @@ package typedqueue
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"math"
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -437,6 +439,68 @@ func TestFailedBatchIsBisectedAndLoggedOnce(t *testing.T) {
 	}
 }
 
+func TestBadItemDoesNotTakeItsBatchWithIt(t *testing.T) {
+	tests := []struct {
+		maxAttempts   int
+		wantSucceeded uint64
+		wantDiscarded uint64
+	}{
+		{maxAttempts: 0, wantSucceeded: 99},
+		{maxAttempts: 1, wantDiscarded: 100}, // there is no retry to bisect
+		{maxAttempts: 2, wantSucceeded: 99, wantDiscarded: 1},
+		{maxAttempts: 5, wantSucceeded: 99, wantDiscarded: 1},
+	}
+	for _, tt := range tests {
+		runInBubble(t, fmt.Sprint("MaxAttempts=", tt.maxAttempts), func(t *testing.T) {
+			r := newTestRunner(numberedItems(100)...)
+			r.BatchSize = 100
+			r.MaxAttempts = tt.maxAttempts
+			r.ProcessBatch = func(_ context.Context, items []int) error {
+				if slices.Contains(items, 0) {
+					return errTest
+				}
+				return nil
+			}
+
+			runAndStopAfter(t, r, time.Hour)
+			checkEqual(t, "Succeeded", r.Queue.Stats().Succeeded, tt.wantSucceeded)
+			checkEqual(t, "Discarded", r.Queue.Stats().Discarded, tt.wantDiscarded)
+		})
+	}
+}
+
+func TestBatchWideErrorDiscardsOnlyAnItemThatWasAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[[]string]{results: []error{
+			ItemErrors[string]{"a": errTest, "b": errTest}, errTest, errTest,
+		}}
+		r := newTestRunner("a", "b")
+		r.ProcessBatch = backend.call
+		r.BatchSize = 2
+		r.MaxAttempts = 2
+
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{
+			Failed: []Failure[string]{{Item: "a", Err: errTest, Attempt: 3, Discarded: true}},
+		})
+		checkEqual(t, "batches", backend.args, [][]string{{"a", "b"}, {"a", "b"}, {"a"}, {"b"}})
+	})
+}
+
+func TestBisectedItemJoinsNoLargerBatchUntilItSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[[]string]{results: []error{errTest}}
+		r := newTestRunner("old")
+		r.ProcessBatch = backend.call
+		r.BatchSize = 2
+		r.Queue.AddAfter("new", time.Second) // due together with the retry
+		runToSuccess(t, r)
+
+		r.Queue.AddAll("new", "old")
+		runToSuccess(t, r)
+		checkEqual(t, "batches", backend.args, [][]string{{"old"}, {"new"}, {"old"}, {"new", "old"}})
+	})
+}
+
 func TestBatchCountsFailuresPerItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := fakeBackend[[]string]{results: []error{
@@ -491,6 +555,113 @@ func TestItemsThatFailInOneCallAreRetriedTogether(t *testing.T) {
 
 		runToSuccess(t, r)
 		checkBetween(t, "number of calls", calls, 5, 6)
+	})
+}
+
+// BatchWait.
+
+func TestIdleWorkersDoNotSplitABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[[]int]{latency: 2 * time.Millisecond}
+		r := newTestRunner[int]()
+		r.ProcessBatch = backend.call
+		r.Workers = 8
+		r.BatchSize = 200
+		r.BatchWait = time.Second
+		go func() {
+			for item := range 2000 {
+				r.Queue.Add(item)
+				time.Sleep(time.Millisecond)
+			}
+		}()
+
+		runAndStopAfter(t, r, time.Minute)
+		checkEqual(t, "batch sizes", batchSizes(backend.args), slices.Repeat([]int{200}, 10))
+	})
+}
+
+// BatchWait is ten seconds. The item "a" arrives at 1s, and the action follows
+// at 2s.
+func TestBatchWaitsUntilItIsFullOrDue(t *testing.T) {
+	type queue = *RateLimitingQueue[string]
+	tests := []struct {
+		name      string
+		capacity  int
+		action    func(queue)
+		wantBatch []string
+		wantStart time.Duration
+	}{
+		{
+			name:      "partial batch",
+			action:    func(q queue) { q.AddAll("a", "b") },
+			wantBatch: []string{"a", "b"},
+			wantStart: 11 * time.Second,
+		},
+		{
+			name:      "full batch",
+			action:    func(q queue) { q.AddAll("b", "c") },
+			wantBatch: []string{"a", "b", "c"},
+			wantStart: 2 * time.Second,
+		},
+		{
+			name:      "full queue",
+			capacity:  2,
+			action:    func(q queue) { q.Add("b") },
+			wantBatch: []string{"a", "b"},
+			wantStart: 2 * time.Second,
+		},
+		{
+			name: "Cancel",
+			action: func(q queue) {
+				q.Cancel("a")
+				q.Add("b")
+			},
+			wantBatch: []string{"b"},
+			wantStart: 12 * time.Second,
+		},
+		{
+			name:      "Pause",
+			action:    func(q queue) { time.AfterFunc(20*time.Second, q.Pause()) },
+			wantBatch: []string{"a"},
+			wantStart: 22 * time.Second,
+		},
+		{
+			name:      "ShutDown",
+			action:    queue.ShutDown,
+			wantBatch: []string{"a"},
+			wantStart: 2 * time.Second,
+		},
+	}
+	for _, tt := range tests {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			var backend fakeBackend[[]string]
+			r := newTestRunner[string]()
+			r.Queue.Capacity = tt.capacity
+			r.ProcessBatch = backend.call
+			r.Workers = 2
+			r.BatchSize = 3
+			r.BatchWait = 10 * time.Second
+			r.Queue.AddAfter("a", time.Second)
+			time.AfterFunc(2*time.Second, func() { tt.action(r.Queue) })
+
+			r.Run(stopAfter(t, time.Minute))
+			checkEqual(t, "batches", backend.args, [][]string{tt.wantBatch})
+			checkEqual(t, "call times", backend.starts, []time.Duration{tt.wantStart})
+		})
+	}
+}
+
+func TestBatchWaitEndsWithTheRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.ProcessBatch = alwaysReturn[[]string](nil)
+		r.Workers = 2
+		r.BatchSize = 2
+		r.BatchWait = math.MaxInt64
+
+		runAndStopAfter(t, r, time.Second)
+		checkEqual(t, "end of the run", elapsed(), time.Second)
+		checkEqual(t, "Stats", r.Queue.Stats(), Stats{Ready: 1, Adds: 1})
 	})
 }
 
@@ -657,6 +828,38 @@ func TestBatchTakesOneToken(t *testing.T) {
 		runToSuccess(t, r)
 		checkEqual(t, "call times", backend.starts, atSeconds(0, 1, 2))
 		checkEqual(t, "end of the run", elapsed(), 2*time.Second)
+	})
+}
+
+func TestChangeToRateLimitAppliesDuringTheWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[int]
+		r := newTestRunner(numberedItems(4)...)
+		r.Process = backend.call
+		r.RateLimit = rate.NewLimiter(rate.Every(10*time.Minute), 1)
+		time.AfterFunc(time.Second, func() { r.RateLimit.SetLimit(rate.Every(2 * time.Minute)) })
+
+		runToSuccess(t, r)
+		for i, want := range atSeconds(0, 120, 240, 360) {
+			checkBetween(t, "call time", backend.starts[i], want, want+time.Second)
+		}
+	})
+}
+
+func TestRunnerGetsItsShareOfASharedRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[int]
+		r := newTestRunner(numberedItems(20)...)
+		r.Process = backend.call
+		r.RateLimit = rate.NewLimiter(rate.Every(time.Minute), 1)
+		go func() {
+			for t.Context().Err() == nil {
+				r.RateLimit.Wait(t.Context())
+			}
+		}()
+
+		runAndStopAfter(t, r, 20*time.Minute)
+		checkBetween(t, "number of calls", len(backend.starts), 9, 11)
 	})
 }
 
