@@ -2,10 +2,15 @@ package typedqueue_test
 
 import (
 	"cmp"
+	"context"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -19,9 +24,10 @@ import (
 // a sequence that violates it to a minimal example.
 //
 // Most properties call simulate, in simulation_test.go, which makes random
-// calls on a queue in virtual time and returns a record of what happened. They
-// use built-in maps rather than Set, to share no code with what they check, and
-// are named functions so that the fuzz targets can run them too.
+// calls on a queue in virtual time, with or without Runners, and returns a
+// record of what happened. They use built-in maps rather than Set, to share no
+// code with what they check, and are named functions so that the fuzz targets
+// can run them too.
 //
 // For a longer search than the default, run
 //
@@ -33,11 +39,8 @@ func TestPropertyNeverProcessedTwiceAtOnce(t *testing.T) {
 }
 
 func neverProcessedTwiceAtOnce(t *rapid.T) {
-	config := drawSimConfig(t)
-	config.useRunner = rapid.Bool().Draw(t, "useRunner")
-
 	processing := make(map[int]bool)
-	for _, e := range simulate(t, config).events {
+	for _, e := range simulate(t, drawSimConfig(t)).events {
 		switch e.op {
 		case opGet:
 			if processing[e.item] {
@@ -57,14 +60,12 @@ func TestPropertyNoAddIsLost(t *testing.T) {
 }
 
 func noAddIsLost(t *rapid.T) {
-	config := drawSimConfig(t)
-	config.useRunner = rapid.Bool().Draw(t, "useRunner")
-
 	pending := make(map[int]simEvent)
-	for _, e := range simulate(t, config).events {
-		switch e.op {
-		case opAdd, opAddAfter, opDebounce, opAddRateLimited, opFail:
+	for _, e := range simulate(t, drawSimConfig(t)).events {
+		if e.isAddition() {
 			pending[e.item] = e
+		}
+		switch e.op {
 		case opGet, opCancel:
 			delete(pending, e.item)
 		case opSettle:
@@ -83,13 +84,14 @@ func TestPropertyDuplicatesCollapse(t *testing.T) {
 
 func duplicatesCollapse(t *rapid.T) {
 	config := drawSimConfig(t)
-	config.omit = opAddAfter // a scheduled addition outlasts a delivery
+	config.omit = []simOp{opAddAfter} // a scheduled addition outlasts a delivery
 
 	dirty := make(map[int]bool)
 	for _, e := range simulate(t, config).events {
-		switch e.op {
-		case opAdd, opDebounce, opAddRateLimited, opFail:
+		if e.isAddition() {
 			dirty[e.item] = true
+		}
+		switch e.op {
 		case opCancel:
 			delete(dirty, e.item)
 		case opGet:
@@ -131,25 +133,39 @@ func fifoWithinPriority(t *rapid.T) {
 	})
 }
 
-// An item is delivered only when one of its additions is due.
+// An item is delivered only when one of its additions is due. Drain and
+// RunWhile may end a debounce delay, but no other.
 func TestPropertyNothingDeliveredEarly(t *testing.T) {
 	rapid.Check(t, nothingDeliveredEarly)
 }
 
 func nothingDeliveredEarly(t *rapid.T) {
+	config := drawSimConfig(t)
+	sim := simulate(t, config)
+
 	pending := make(map[int][]simEvent)
-	for _, e := range simulate(t, drawSimConfig(t)).events {
-		switch e.op {
-		case opAdd, opAddAfter, opDebounce, opAddRateLimited, opFail:
+	flushing := false
+	for _, e := range sim.events {
+		if e.isAddition() {
 			pending[e.item] = append(pending[e.item], e)
+		}
+		switch e.op {
 		case opCancel:
 			delete(pending, e.item)
+		case opFinishing:
+			flushing = slices.Contains([]simEnding{endDrain, endDrainWithDeadline, endRunWhile}, sim.ending)
 		case opGet:
-			isDue := func(addition simEvent) bool { return addition.at+addition.delay <= e.at }
+			isDue := func(addition simEvent) bool {
+				return addition.at+addition.delay <= e.at || (flushing && addition.op == opDebounce)
+			}
 			if !slices.ContainsFunc(pending[e.item], isDue) {
 				t.Fatalf("%v: none of these additions is due: %v", e, pending[e.item])
 			}
-			pending[e.item] = slices.DeleteFunc(pending[e.item], isDue)
+			pending[e.item] = slices.DeleteFunc(pending[e.item], func(addition simEvent) bool {
+				// A worker may get in just ahead of a timer for the same instant.
+				tied := addition.op == opAddAfter && addition.at+addition.delay == e.at
+				return isDue(addition) && !(config.useRunners && tied)
+			})
 		}
 	}
 }
@@ -162,9 +178,8 @@ func TestPropertyBackoffIsRespected(t *testing.T) {
 
 func backoffIsRespected(t *rapid.T) {
 	config := drawSimConfig(t)
-	config.useRunner = rapid.Bool().Draw(t, "useRunner")
 	if config.retryOnAdd {
-		config.omit = opAddAfter // no event marks the Add that it causes
+		config.omit = scheduleOps
 	}
 
 	notBefore := make(map[int]time.Duration)
@@ -173,7 +188,7 @@ func backoffIsRespected(t *rapid.T) {
 		switch e.op {
 		case opFail:
 			notBefore[e.item] = e.at + config.backoff
-		case opAdd:
+		case opAdd, opTryAdd:
 			exempt[e.item] = config.retryOnAdd
 		case opCancel:
 			delete(notBefore, e.item)
@@ -188,46 +203,255 @@ func backoffIsRespected(t *rapid.T) {
 	}
 }
 
-// Every item that a queue accepts is processed, canceled or returned by Drain,
-// and Drain returns nothing else.
+// A ledger follows events to tell which items are unfinished. It leaves out
+// scheduled additions and the attempts that those cause.
+type ledger struct {
+	dirty, processing [numSimItems]bool
+	shutDown          bool
+}
+
+func (l *ledger) update(e simEvent) {
+	switch e.op {
+	case opShutDown:
+		l.shutDown = true
+	case opAdd, opDebounce, opAddRateLimited:
+		if !l.shutDown {
+			l.dirty[e.item] = true
+		}
+	case opTryAdd, opFail, opInterrupt:
+		l.dirty[e.item] = true
+	case opCancel:
+		l.dirty[e.item] = false
+	case opGet:
+		l.processing[e.item] = l.dirty[e.item]
+		l.dirty[e.item] = false
+	case opDone:
+		l.processing[e.item] = false
+	}
+}
+
+// unfinished returns the items that are dirty or processing, in order.
+func (l *ledger) unfinished() []int {
+	var items []int
+	for item := range numSimItems {
+		if l.dirty[item] || l.processing[item] {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// However the work ends, every item that a queue has accepted is processed,
+// discarded, canceled or reported as remaining. No other item is reported.
 func TestPropertyShutdownAccountsForEveryItem(t *testing.T) {
 	rapid.Check(t, shutdownAccountsForEveryItem)
 }
 
 func shutdownAccountsForEveryItem(t *rapid.T) {
 	config := drawSimConfig(t)
-	config.omit = opAddAfter // a shutdown drops scheduled additions
+	exact := rapid.Bool().Draw(t, "exact")
+	if exact {
+		config.omit = scheduleOps // they remain only if they have come due
+	}
+
+	var l ledger
+	for _, e := range simulate(t, config).events {
+		l.update(e)
+		if e.op != opFinished {
+			continue
+		}
+		for _, item := range l.unfinished() {
+			if !slices.Contains(e.items, item) {
+				t.Fatalf("%v: item %d is unfinished but not reported", e, item)
+			}
+		}
+		if exact && len(e.items) != len(l.unfinished()) {
+			t.Fatalf("%v: want only %v", e, l.unfinished())
+		}
+	}
+}
+
+// Every way of finishing returns once attempts succeed, even if all of them ask
+// to be repeated. Those that wait for all the work leave nothing behind.
+func TestPropertyFinishingTerminates(t *testing.T) {
+	rapid.Check(t, finishingTerminates)
+}
+
+func finishingTerminates(t *rapid.T) {
+	config := drawSimConfig(t)
+	config.useRunners = true
 	sim := simulate(t, config)
 
-	var dirty, processing [numSimItems]bool
-	open := true
-	for _, e := range sim.events {
-		switch e.op {
-		case opShutDown:
-			open = false
-		case opAdd, opDebounce, opAddRateLimited:
-			if open {
-				dirty[e.item] = true
-			}
-		case opFail:
-			dirty[e.item] = true
-		case opCancel:
-			dirty[e.item] = false
-		case opGet:
-			dirty[e.item] = false
-			processing[e.item] = true
-		case opDone:
-			processing[e.item] = false
-		}
+	i := slices.IndexFunc(sim.events, func(e simEvent) bool { return e.op == opFinished })
+	if i < 0 {
+		t.Fatalf("%s has not returned after %v", sim.ending, simTimeout)
 	}
+	switch sim.ending {
+	case endDrain, endRunUntilIdle, endRunWhile:
+		requireEqual(t, "remaining items", sim.events[i].items, nil, cmpopts.EquateEmpty())
+	}
+}
 
-	var want []int
-	for item := range numSimItems {
-		if dirty[item] || processing[item] {
-			want = append(want, item)
+// A worker leaves a ready item waiting only during a pause, while the item's
+// group is at its limit, or for less than BatchWait.
+func TestPropertyNoWorkerIdles(t *testing.T) {
+	rapid.Check(t, noWorkerIdles)
+}
+
+func noWorkerIdles(t *rapid.T) {
+	config := drawSimConfig(t)
+	config.useRunners = true
+
+	pauses := 0
+	processing := make(map[string]int) // by group
+	availableSince := make(map[int]time.Duration)
+	for _, e := range simulate(t, config).events {
+		switch e.op {
+		case opFinished:
+			return
+		case opPause:
+			pauses++
+		case opResume:
+			pauses--
+		case opGet:
+			processing[simGroup(e.item)]++
+			delete(availableSince, e.item)
+		case opDone:
+			processing[simGroup(e.item)]--
+		case opCancel:
+			delete(availableSince, e.item)
+		case opIdleWorker:
+			for _, item := range e.items {
+				atLimit := config.maxPerGroup > 0 && processing[simGroup(item)] == config.maxPerGroup
+				if pauses > 0 || atLimit {
+					continue
+				}
+				if _, ok := availableSince[item]; !ok {
+					availableSince[item] = e.at
+				}
+				if e.at >= availableSince[item]+config.batchWait {
+					t.Fatalf("%v: item %d was available at %v", e, item, availableSince[item])
+				}
+			}
 		}
 	}
-	requireEqual(t, "Drain()", sim.remaining, want, cmpopts.SortSlices(cmp.Less[int]))
+}
+
+// TryAdd refuses an item exactly if that would take the number of unfinished
+// items beyond Capacity.
+func TestPropertyCapacityHolds(t *testing.T) {
+	rapid.Check(t, capacityHolds)
+}
+
+func capacityHolds(t *rapid.T) {
+	config := drawSimConfig(t)
+	config.omit = scheduleOps
+
+	var l ledger
+	for _, e := range simulate(t, config).events {
+		if e.op == opTryAdd || e.op == opTryAddFull {
+			items := l.unfinished()
+			fits := config.capacity == 0 || len(items) < config.capacity || slices.Contains(items, e.item)
+			if accepted := e.op == opTryAdd; accepted != fits {
+				t.Fatalf("%v: Capacity is %d, and %v are unfinished", e, config.capacity, items)
+			}
+		}
+		l.update(e)
+	}
+}
+
+// Producers that use AddContext never overfill the queue, and none of them
+// waits while there is room.
+func TestPropertyProducersWaitOnlyWhileFull(t *testing.T) {
+	rapid.Check(t, producersWaitOnlyWhileFull)
+}
+
+func producersWaitOnlyWhileFull(t *rapid.T) {
+	rapid.SyncTest(t, func(t *rapid.T) {
+		q := typedqueue.Queue[int]{Capacity: rapid.IntRange(1, numSimItems-1).Draw(t, "Capacity")}
+		defer q.ShutDown()
+		var waiting atomic.Int64
+
+		repeatActions(t, map[string]func(*rapid.T){
+			"AddContext": func(t *rapid.T) {
+				item, timeout := drawItem(t), drawDelay(t, "timeout")
+				waiting.Add(1)
+				go func() {
+					ctx, cancel := context.WithTimeout(context.Background(), timeout)
+					defer cancel()
+					q.AddContext(ctx, item)
+					waiting.Add(-1)
+				}()
+			},
+			"Get":    func(*rapid.T) { q.TryGet() },
+			"Done":   func(t *rapid.T) { q.Done(drawItem(t)) },
+			"Cancel": func(t *rapid.T) { q.Cancel(drawItem(t)) },
+			"Sleep":  func(*rapid.T) { time.Sleep(time.Second) },
+			"": func(t *rapid.T) { // after each of the others
+				synctest.Wait()
+				n := len(q.Remaining())
+				if n > q.Capacity || (n < q.Capacity && waiting.Load() > 0) {
+					t.Fatalf("%d of %d items, and %d producers waiting", n, q.Capacity, waiting.Load())
+				}
+			},
+		})
+	})
+}
+
+// If a bad item fails every call that it is part of, the other items of those
+// batches still succeed, and only the bad ones are discarded.
+func TestPropertyOnlyBadItemsAreDiscarded(t *testing.T) {
+	rapid.Check(t, onlyBadItemsAreDiscarded)
+}
+
+func onlyBadItemsAreDiscarded(t *rapid.T) {
+	numItems := rapid.IntRange(2, 50).Draw(t, "items")
+	bad := rapid.SliceOfNDistinct(rapid.IntRange(0, numItems-1), 1, 4, rapid.ID).Draw(t, "bad")
+	isBad := func(item int) bool { return slices.Contains(bad, item) }
+	latency := drawDelay(t, "latency")
+
+	rapid.SyncTest(t, func(t *rapid.T) {
+		var q typedqueue.RateLimitingQueue[int]
+		q.Limiter = fixedBackoff(drawDelay(t, "backoff"))
+		if rapid.Bool().Draw(t, "grouped") {
+			q.GroupBy = simGroup
+		}
+		for item := range numItems {
+			// Late items meet the retries of earlier ones.
+			q.AddAfterWithPriority(item, drawDelay(t, "delay"), drawPriority(t))
+		}
+
+		var mu sync.Mutex
+		var discarded []int
+		r := typedqueue.Runner[int]{
+			Queue:       &q,
+			Workers:     rapid.IntRange(1, maxSimWorkers).Draw(t, "Workers"),
+			BatchSize:   rapid.IntRange(2, numItems).Draw(t, "BatchSize"),
+			BatchWait:   drawDelay(t, "BatchWait"),
+			MaxAttempts: rapid.IntRange(2, 8).Draw(t, "MaxAttempts"),
+			Logger:      slog.New(slog.DiscardHandler),
+			ProcessBatch: func(_ context.Context, items []int) error {
+				time.Sleep(latency)
+				if slices.ContainsFunc(items, isBad) {
+					return errTest
+				}
+				return nil
+			},
+			OnFailure: func(f typedqueue.Failure[int]) {
+				mu.Lock()
+				defer mu.Unlock()
+				if f.Discarded {
+					discarded = append(discarded, f.Item)
+				}
+			},
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+		defer cancel()
+		r.Run(ctx)
+
+		requireEqual(t, "discarded items", discarded, bad, cmpopts.SortSlices(cmp.Less[int]))
+		requireEqual(t, "Succeeded", int(q.Stats().Succeeded), numItems-len(bad))
+	})
 }
 
 // No group ever has more than MaxPerGroup items processing.
@@ -237,7 +461,6 @@ func TestPropertyGroupsKeepTheirLimit(t *testing.T) {
 
 func groupsKeepTheirLimit(t *rapid.T) {
 	config := drawSimConfig(t)
-	config.useRunner = rapid.Bool().Draw(t, "useRunner")
 	config.grouped = true
 	config.maxPerGroup = rapid.IntRange(1, 2).Draw(t, "limit")
 
@@ -256,7 +479,8 @@ func groupsKeepTheirLimit(t *rapid.T) {
 	}
 }
 
-// While a group waits, no other group of the same priority is served twice.
+// Among groups of the same priority with nothing in flight, none is served twice
+// while another waits.
 func TestPropertyGroupsTakeTurns(t *testing.T) {
 	rapid.Check(t, groupsTakeTurns)
 }
@@ -286,6 +510,45 @@ func groupsTakeTurns(t *rapid.T) {
 					t.Fatalf("group %q was served twice while %q waited", served, group)
 				}
 				servedAheadOf[group] = append(servedAheadOf[group], served)
+			}
+		},
+	})
+}
+
+// At equal priority, a group with the fewest attempts in flight goes next,
+// except for the occasional delivery that prevents starvation.
+func TestPropertyGroupsShareWorkers(t *testing.T) {
+	rapid.Check(t, groupsShareWorkers)
+}
+
+func groupsShareWorkers(t *rapid.T) {
+	type task struct{ group string }
+	q := typedqueue.Queue[*task]{GroupBy: func(item *task) string { return item.group }}
+	groups := []string{"a", "b", "c"}
+	for _, group := range groups {
+		q.Add(&task{group: group})
+	}
+	inFlight := make(map[string][]*task)
+	deliveries := 0
+
+	repeatActions(t, map[string]func(*rapid.T){
+		"Get": func(t *rapid.T) {
+			item, _ := q.Get()
+			q.Add(&task{group: item.group}) // every group always has work
+			deliveries++
+			for _, other := range groups {
+				fewer := len(inFlight[other]) < len(inFlight[item.group])
+				if fewer && deliveries%oldestFirstInterval != 0 {
+					t.Fatalf("served %q, although %q has fewer attempts in flight", item.group, other)
+				}
+			}
+			inFlight[item.group] = append(inFlight[item.group], item)
+		},
+		"Done": func(t *rapid.T) {
+			group := rapid.SampledFrom(groups).Draw(t, "group")
+			if items := inFlight[group]; len(items) > 0 {
+				q.Done(items[0])
+				inFlight[group] = items[1:]
 			}
 		},
 	})
@@ -327,6 +590,64 @@ func deltasReplayToSourceState(t *rapid.T) {
 			}
 			requireEqual(t, "replica", maps.Collect(replica.All()), source.objects)
 		},
+	})
+}
+
+// Once its source is reachable, an Informer's Store comes to hold the source's
+// objects, and so does a copy that a handler keeps. That is so despite outages,
+// restarts, and handlers that are slow or are added late.
+func TestPropertyInformerConverges(t *testing.T) {
+	rapid.Check(t, informerConverges)
+}
+
+func informerConverges(t *rapid.T) {
+	rapid.SyncTest(t, func(t *rapid.T) {
+		server := &simServer{objects: make(map[int]simObject)}
+		inf := typedqueue.NewInformer(simObject.key, server.listAndWatch)
+		inf.Logger = slog.New(slog.DiscardHandler)
+		inf.Resync = 5 * drawDelay(t, "Resync")
+		if rapid.Bool().Draw(t, "Equal") {
+			inf.Equal = func(old, new simObject) bool { return old == new }
+		}
+		stop := runInformer(inf)
+		defer func() { stop() }()
+
+		var copies []map[int]simObject
+		t.Repeat(map[string]func(*rapid.T){
+			"AddHandler": func(t *rapid.T) {
+				objects := make(map[int]simObject)
+				copies = append(copies, objects)
+				put := func(obj simObject) {
+					time.Sleep(100 * time.Millisecond)
+					objects[obj.Key] = obj
+				}
+				inf.AddHandler(typedqueue.Handler[int, simObject]{
+					OnAdd:    func(_ int, obj simObject, _ bool) { put(obj) },
+					OnUpdate: func(_ int, _, obj simObject) { put(obj) },
+					OnDelete: func(key int, _ simObject) { delete(objects, key) },
+				})
+			},
+			"Change": func(t *rapid.T) {
+				for range rapid.IntRange(1, 2*numSimItems).Draw(t, "writes") {
+					server.write(t)
+				}
+			},
+			"Outage": func(t *rapid.T) { server.setDown(rapid.Bool().Draw(t, "down")) },
+			"Restart": func(*rapid.T) {
+				stop()
+				stop = runInformer(inf)
+			},
+			"Sleep": func(t *rapid.T) { time.Sleep(drawDelay(t, "seconds")) },
+			"":      func(*rapid.T) { synctest.Wait() },
+		})
+
+		server.setDown(false)
+		time.Sleep(simTimeout)
+		stop()
+		requireEqual(t, "Store", maps.Collect(inf.Store().All()), server.objects)
+		for _, objects := range copies {
+			requireEqual(t, "handler's copy", objects, server.objects)
+		}
 	})
 }
 
@@ -476,13 +797,13 @@ func TestPropertyEachAdditionIsCountedOnce(t *testing.T) {
 func eachAdditionIsCountedOnce(t *rapid.T) {
 	// The exception is a scheduled addition that is canceled.
 	config := drawSimConfig(t)
-	config.omit = rapid.SampledFrom([]simOp{opAddAfter, opCancel}).Draw(t, "omit")
+	config.useRunners = false
+	config.omit = []simOp{opTryAdd, rapid.SampledFrom([]simOp{opAddAfter, opCancel}).Draw(t, "omit")}
 	sim := simulate(t, config)
 
 	var want uint64
 	for _, e := range sim.events {
-		switch e.op {
-		case opAdd, opAddAfter, opDebounce, opAddRateLimited, opFail, opFailCanceled:
+		if e.isAddition() || e.op == opFailCanceled {
 			want++
 		}
 	}
@@ -491,8 +812,8 @@ func eachAdditionIsCountedOnce(t *rapid.T) {
 	}
 }
 
-// oldestFirstInterval is how often, according to the documentation of
-// AddWithPriority, a queue delivers its oldest item regardless of priority.
+// oldestFirstInterval is how often a queue delivers its oldest item regardless
+// of priority. The documentation promises only that there is such a bound.
 const oldestFirstInterval = 16
 
 // An endless supply of urgent items delays the other items only for a bounded
@@ -624,8 +945,14 @@ func FuzzQueue(f *testing.F) {
 		nothingDeliveredEarly,
 		backoffIsRespected,
 		shutdownAccountsForEveryItem,
+		finishingTerminates,
+		noWorkerIdles,
+		capacityHolds,
+		producersWaitOnlyWhileFull,
+		onlyBadItemsAreDiscarded,
 		groupsKeepTheirLimit,
 		groupsTakeTurns,
+		groupsShareWorkers,
 		queueMatchesTextbook,
 		scheduleOutlastsDelivery,
 		eachAdditionIsCountedOnce,

@@ -8,10 +8,12 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/time/rate"
 	"pgregory.net/rapid"
 
 	"example.com/typedqueue"
@@ -19,12 +21,16 @@ import (
 
 // This file generates the inputs for property_test.go. It makes calls and
 // records them, but predicts nothing about their results.
+//
+// A Runner's workers are real goroutines. If a failure depends on which of them
+// runs first, rapid may be unable to repeat it and call it flaky. It is still a
+// failure; repeat its seed with -count to see the events.
 
 // The ranges are small, so that calls often share an item or a deadline.
 const (
 	numSimItems    = 5
 	numSimGroups   = 2
-	maxSimWorkers  = 5
+	maxSimWorkers  = 3
 	maxSimPriority = 1
 	maxSimDelay    = 4 * time.Second
 )
@@ -55,13 +61,6 @@ var errTest = errors.New("test error")
 // elapsed returns the time since the start of the bubble.
 func elapsed() time.Duration {
 	return time.Since(time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC))
-}
-
-// canceledContext returns a context that is already canceled.
-func canceledContext() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
 }
 
 func fixedBackoff(d time.Duration) typedqueue.RateLimiter[int] {
@@ -100,26 +99,40 @@ func processNextOrSkip[T comparable](t *rapid.T, q *typedqueue.Queue[T]) T {
 // A simOp is a kind of event.
 type simOp string
 
-// Operations on an item.
+// Calls by producers.
 const (
 	opAdd            simOp = "Add"
+	opTryAdd         simOp = "TryAdd"     // it returned nil
+	opTryAddFull     simOp = "TryAddFull" // it returned ErrFull
 	opAddAfter       simOp = "AddAfter"
 	opDebounce       simOp = "Debounce"
 	opAddRateLimited simOp = "AddRateLimited" // of an item that is not processing
 	opForget         simOp = "Forget"
 	opCancel         simOp = "Cancel"
-	opGet            simOp = "Get"          // an attempt starts
-	opFail           simOp = "Fail"         // an attempt asks for a retry
-	opFailCanceled   simOp = "FailCanceled" // a canceled attempt does so
-	opDone           simOp = "Done"         // an attempt ends
 )
 
-// Operations on the whole queue.
+// The course of an attempt, from opGet to opDone.
 const (
-	opPause    simOp = "Pause"
-	opResume   simOp = "Resume"
-	opSettle   simOp = "Settle" // workers have had time to process everything
-	opShutDown simOp = "ShutDown"
+	opGet          simOp = "Get"
+	opFail         simOp = "Fail"         // it asks for a retry
+	opInterrupt    simOp = "Interrupt"    // it fails after its Runner was stopped
+	opDiscard      simOp = "Discard"      // OnFailure reports a discard
+	opRequeueAfter simOp = "RequeueAfter" // it asks to be repeated
+	opFailCanceled simOp = "FailCanceled" // it returns an error after a Cancel
+	opDone         simOp = "Done"
+)
+
+// Events of the whole queue.
+const (
+	opPause       simOp = "Pause"
+	opResume      simOp = "Resume"
+	opStartRunner simOp = "StartRunner"
+	opStopRunner  simOp = "StopRunner"
+	opIdleWorker  simOp = "IdleWorker" // a worker is blocked though items are ready
+	opSettle      simOp = "Settle"     // workers have had time to process everything
+	opFinishing   simOp = "Finishing"  // the simEnding begins
+	opShutDown    simOp = "ShutDown"   // ShuttingDown has become true
+	opFinished    simOp = "Finished"   // the simEnding has returned
 )
 
 // A simEvent is something that a user of the queue did or observed.
@@ -128,18 +141,42 @@ type simEvent struct {
 	item  int
 	at    time.Duration // since the start of the simulation
 	delay time.Duration // for an addition, the least time until it is due
+	items []int         // ready at opIdleWorker, or remaining at opFinished
 }
 
 func (e simEvent) String() string {
 	switch e.op {
-	case opPause, opResume, opSettle, opShutDown:
+	case opPause, opResume, opStartRunner, opStopRunner, opSettle, opFinishing, opShutDown:
 		return fmt.Sprintf("%s at %v", e.op, e.at)
-	case opAddAfter, opDebounce:
+	case opIdleWorker, opFinished:
+		return fmt.Sprintf("%s(%v) at %v", e.op, e.items, e.at)
+	case opAddAfter, opDebounce, opRequeueAfter:
 		return fmt.Sprintf("%s(%d, %v) at %v", e.op, e.item, e.delay, e.at)
 	default:
 		return fmt.Sprintf("%s(%d) at %v", e.op, e.item, e.at)
 	}
 }
+
+// isAddition reports whether e asks for an attempt on its item.
+func (e simEvent) isAddition() bool {
+	switch e.op {
+	case opAdd, opTryAdd, opAddAfter, opDebounce, opAddRateLimited, opFail, opInterrupt, opRequeueAfter:
+		return true
+	}
+	return false
+}
+
+// A simEnding is a way to finish the work of a queue.
+type simEnding string
+
+const (
+	endDrain             simEnding = "Drain"
+	endDrainWithDeadline simEnding = "Drain with a deadline"
+	endShutDown          simEnding = "ShutDown, and later Drain"
+	endShutDownWithDrain simEnding = "ShutDownWithDrain"
+	endRunUntilIdle      simEnding = "RunUntilIdle"
+	endRunWhile          simEnding = "RunWhile"
+)
 
 // A simConfig describes a queue and how a simulation uses it.
 type simConfig struct {
@@ -148,19 +185,27 @@ type simConfig struct {
 	retryOnAdd  bool
 	grouped     bool // by simGroup
 	maxPerGroup int
+	capacity    int
 
-	useRunner bool  // instead of calling Get and Done
-	omit      simOp // if set, a method that is never called
+	useRunners bool          // instead of calling Get and Done
+	batchWait  time.Duration // of the Runners that use batches
+	omit       []simOp       // actions that are never taken
 }
 
-// drawSimConfig draws the settings of a queue. It leaves useRunner and omit to
-// the caller.
+// scheduleOps are the additions that do not make an item dirty until later, at
+// a time that no event marks.
+var scheduleOps = []simOp{opAddAfter, opRequeueAfter}
+
+// drawSimConfig draws everything but omit.
 func drawSimConfig(t *rapid.T) simConfig {
 	config := simConfig{
 		backoff:     drawDelay(t, "backoff"),
 		minInterval: drawDelay(t, "MinInterval"),
 		retryOnAdd:  rapid.Bool().Draw(t, "RetryOnAdd"),
 		grouped:     rapid.Bool().Draw(t, "grouped"),
+		capacity:    rapid.IntRange(0, numSimItems-1).Draw(t, "Capacity"),
+		useRunners:  rapid.Bool().Draw(t, "useRunners"),
+		batchWait:   drawDelay(t, "BatchWait"),
 	}
 	if config.grouped {
 		config.maxPerGroup = rapid.IntRange(0, 2).Draw(t, "MaxPerGroup")
@@ -170,22 +215,27 @@ func drawSimConfig(t *rapid.T) simConfig {
 
 // A simResult is the record of a simulation.
 type simResult struct {
-	events    []simEvent       // in order of occurrence
-	remaining []int            // the result of Drain
-	stats     typedqueue.Stats // after Drain
+	ending simEnding
+	events []simEvent       // in order of occurrence
+	stats  typedqueue.Stats // at the end
 }
 
 // simulate takes a RateLimitingQueue through its life in virtual time. It first
-// alternates between making random calls and letting the queue settle. It then
-// shuts the queue down in the middle of more calls, and finally drains it.
+// alternates between taking random actions and letting the queue settle. In the
+// middle of more actions, it then begins to finish the work.
 func simulate(t *rapid.T, config simConfig) simResult {
-	var sim simResult
+	endings := []simEnding{endDrain, endShutDown, endDrainWithDeadline, endShutDownWithDrain}
+	if config.useRunners {
+		endings = append(endings, endRunUntilIdle, endRunWhile)
+	}
+	sim := simResult{ending: rapid.SampledFrom(endings).Draw(t, "ending")}
+
 	rapid.SyncTest(t, func(t *rapid.T) {
-		s := newSimulator(config)
-		if config.useRunner {
-			stop := s.startRunner(t)
-			defer stop()
-		}
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		s := newSimulator(ctx, config)
+		defer s.queue.ShutDown()
+		s.enableDelivery(t)
 
 		actions := s.actions()
 		for range numSimRounds {
@@ -194,49 +244,70 @@ func simulate(t *rapid.T, config simConfig) simResult {
 		}
 
 		t.Repeat(actions)
-		s.record(simEvent{op: opShutDown})
-		s.queue.ShutDown()
+		s.beginEnding(t, sim.ending)
 		t.Repeat(actions)
+		s.awaitEnding(t)
+		if !s.shutDown {
+			s.settle(t)
+		}
 
-		sim.remaining = s.queue.Drain(canceledContext())
-		sim.stats = s.queue.Stats()
 		sim.events = s.events
+		sim.stats = s.queue.Stats()
 	})
 	t.Log("events:", sim.events)
 	return sim
 }
 
-// A simulator makes calls on a queue and records them.
+// A simulator acts on a queue and records what happens. It takes one action at
+// a time, and then waits until all other goroutines are blocked.
 type simulator struct {
-	config   simConfig
-	queue    typedqueue.RateLimitingQueue[int]
-	events   []simEvent
-	inFlight map[int]*simAttempt
-	started  chan *simAttempt // a Runner's attempts that are not recorded yet
-	resumes  []func()         // one for each pause in effect
+	ctx    context.Context // canceled when the simulation is over
+	config simConfig
+	queue  typedqueue.RateLimitingQueue[int]
+	events []simEvent
+
+	calls    []*simCall   // in flight
+	canceled map[int]bool // items canceled since their latest attempt began
+	runners  []*simRunner // those that actions may stop
+	resumes  []func()     // one for each pause in effect
+	shutDown bool         // opShutDown has been recorded
+	finished bool         // opFinished has been recorded
+
+	// Other goroutines report through these channels.
+	started   chan *simCall
+	discarded chan int
+	remaining chan []int // the result of the ending
 }
 
-// A simAttempt is an attempt in flight.
-type simAttempt struct {
-	item     int
-	start    time.Duration
-	canceled bool
-	result   chan error // what a Runner's call is to return
+// A simCall is a call to Process or ProcessBatch, or a single attempt that the
+// simulator has started with TryGet.
+type simCall struct {
+	items  []int
+	start  time.Duration
+	runner *simRunner // nil after TryGet
+	result chan error // what the Runner's call is to return
 }
 
-func newSimAttempt(item int) *simAttempt {
-	return &simAttempt{item: item, start: elapsed(), result: make(chan error)}
+// A simRunner is a Runner with the context of its run.
+type simRunner struct {
+	typedqueue.Runner[int]
+	ctx  context.Context
+	stop context.CancelFunc
 }
 
-func newSimulator(config simConfig) *simulator {
+func newSimulator(ctx context.Context, config simConfig) *simulator {
 	s := &simulator{
-		config:   config,
-		inFlight: make(map[int]*simAttempt),
-		started:  make(chan *simAttempt, maxSimWorkers),
+		ctx:       ctx,
+		config:    config,
+		canceled:  make(map[int]bool),
+		started:   make(chan *simCall, numSimItems),
+		discarded: make(chan int, numSimItems),
+		remaining: make(chan []int, 1),
 	}
 	s.queue.Limiter = fixedBackoff(config.backoff)
 	s.queue.MinInterval = config.minInterval
 	s.queue.RetryOnAdd = config.retryOnAdd
+	s.queue.Capacity = config.capacity
 	if config.grouped {
 		s.queue.GroupBy = simGroup
 		s.queue.MaxPerGroup = config.maxPerGroup
@@ -255,14 +326,22 @@ func (s *simulator) actions() map[string]func(*rapid.T) {
 		"Done":           s.done,
 		"Fail":           s.fail,
 		"Forget":         s.forget,
-		"Get":            s.get,
 		"Pause":          s.changePauses,
 		"Sleep":          func(t *rapid.T) { time.Sleep(drawDelay(t, "seconds")) },
+		"TryAdd":         s.tryAdd,
 	}
-	delete(actions, string(s.config.omit))
+	if s.config.useRunners {
+		actions["RequeueAfter"] = s.requeueAfter
+		actions["Runners"] = s.changeRunners
+	} else {
+		actions["Get"] = s.get
+	}
+	for _, op := range s.config.omit {
+		delete(actions, string(op))
+	}
 
 	// Repeat runs the unnamed action before and after each of the others.
-	actions[""] = func(*rapid.T) { s.waitForWorkers() }
+	actions[""] = func(*rapid.T) { s.observe() }
 	return actions
 }
 
@@ -271,10 +350,42 @@ func (s *simulator) record(e simEvent) {
 	s.events = append(s.events, e)
 }
 
+// observe waits until the other goroutines are blocked, and records what they
+// have done.
+func (s *simulator) observe() {
+	synctest.Wait()
+	for range len(s.started) {
+		s.recordStart(<-s.started)
+	}
+	if !s.shutDown && s.queue.ShuttingDown() {
+		s.shutDown = true
+		s.record(simEvent{op: opShutDown})
+	}
+	if len(s.remaining) > 0 {
+		s.finished = true
+		s.record(simEvent{op: opFinished, items: <-s.remaining})
+	}
+	if s.queue.Len() > 0 && slices.ContainsFunc(s.runners, s.hasIdleWorker) {
+		s.record(simEvent{op: opIdleWorker, items: s.queue.Snapshot().Ready})
+	}
+}
+
+// Producers.
+
 func (s *simulator) add(t *rapid.T) {
 	item, priority := drawItem(t), drawPriority(t)
 	s.record(simEvent{op: opAdd, item: item})
 	s.queue.AddWithPriority(item, priority)
+}
+
+func (s *simulator) tryAdd(t *rapid.T) {
+	item := drawItem(t)
+	switch err := s.queue.TryAdd(item); err {
+	case nil:
+		s.record(simEvent{op: opTryAdd, item: item})
+	case typedqueue.ErrFull:
+		s.record(simEvent{op: opTryAddFull, item: item})
+	}
 }
 
 func (s *simulator) addAfter(t *rapid.T) {
@@ -291,21 +402,19 @@ func (s *simulator) debounce(t *rapid.T) {
 
 func (s *simulator) addRateLimited(t *rapid.T) {
 	item, priority := drawItem(t), drawPriority(t)
-	s.recordRetry(item)
-	s.queue.AddRateLimitedWithPriority(item, priority)
-}
+	hasItem := func(c *simCall) bool { return slices.Contains(c.items, item) }
 
-func (s *simulator) recordRetry(item int) {
 	e := simEvent{item: item, delay: s.config.backoff}
-	switch a := s.inFlight[item]; {
-	case a == nil:
+	switch {
+	case !slices.ContainsFunc(s.calls, hasItem):
 		e.op = opAddRateLimited
-	case a.canceled:
+	case s.canceled[item]:
 		e.op = opFailCanceled
 	default:
 		e.op = opFail
 	}
 	s.record(e)
+	s.queue.AddRateLimitedWithPriority(item, priority)
 }
 
 func (s *simulator) forget(t *rapid.T) {
@@ -316,9 +425,7 @@ func (s *simulator) forget(t *rapid.T) {
 
 func (s *simulator) cancel(t *rapid.T) {
 	item := drawItem(t)
-	if a := s.inFlight[item]; a != nil {
-		a.canceled = true
-	}
+	s.canceled[item] = true
 	s.record(simEvent{op: opCancel, item: item})
 	s.queue.Cancel(item)
 }
@@ -342,133 +449,279 @@ func (s *simulator) setPauses(n int) {
 	}
 }
 
+// Attempts.
+
 func (s *simulator) get(t *rapid.T) {
 	s.getUpTo(rapid.IntRange(1, numSimItems).Draw(t, "count"))
 }
 
-// getUpTo starts up to n attempts, unless that is the job of a Runner.
+// getUpTo starts up to n attempts without a Runner.
 func (s *simulator) getUpTo(n int) {
-	if s.config.useRunner {
-		return
-	}
 	for range n {
 		if item, ok := s.queue.TryGet(); ok {
-			s.recordStart(newSimAttempt(item))
+			s.recordStart(&simCall{items: []int{item}, start: elapsed()})
 		}
 	}
 }
 
-// done ends an attempt without a retry.
+func (s *simulator) recordStart(c *simCall) {
+	s.calls = append(s.calls, c)
+	for _, item := range c.items {
+		delete(s.canceled, item)
+		s.events = append(s.events, simEvent{op: opGet, item: item, at: c.start})
+	}
+}
+
 func (s *simulator) done(t *rapid.T) {
-	item := s.drawInFlight(t)
-	var err error
-	if s.config.useRunner && rapid.Bool().Draw(t, "terminal") {
-		err = typedqueue.Terminal(errTest)
-	}
-	s.endAttempt(item, err)
+	s.endCall(s.drawCall(t), nil)
 }
 
-// fail ends an attempt with a retry.
+func (s *simulator) requeueAfter(t *rapid.T) {
+	s.endCall(s.drawCall(t), typedqueue.RequeueAfter(drawDelay(t, "delay")))
+}
+
 func (s *simulator) fail(t *rapid.T) {
-	item := s.drawInFlight(t)
-	err := errTest
-	if s.config.useRunner && rapid.Bool().Draw(t, "postpone") {
-		err = typedqueue.RetryAfter(s.config.backoff, errTest)
+	c := s.drawCall(t)
+	errs := []error{errTest}
+	if c.runner != nil {
+		errs = append(errs, typedqueue.RetryAfter(s.config.backoff, errTest), typedqueue.Terminal(errTest))
 	}
-	s.recordRetry(item)
-	s.endAttempt(item, err)
+	err := rapid.SampledFrom(errs).Draw(t, "error")
+	if len(c.items) > 1 && rapid.Bool().Draw(t, "only one item") {
+		err = typedqueue.ItemErrors[int]{rapid.SampledFrom(c.items).Draw(t, "item"): err}
+	}
+	s.endCall(c, err)
 }
 
-// drawInFlight draws an item that is processing, or skips the current action.
-func (s *simulator) drawInFlight(t *rapid.T) int {
-	if len(s.inFlight) == 0 {
-		t.Skip("no attempt is in flight")
+// drawCall draws a call in flight, or skips the current action.
+func (s *simulator) drawCall(t *rapid.T) *simCall {
+	if len(s.calls) == 0 {
+		t.Skip("no call is in flight")
 	}
-	return rapid.SampledFrom(slices.Sorted(maps.Keys(s.inFlight))).Draw(t, "item")
+	// The order in which workers started would not be reproducible.
+	slices.SortFunc(s.calls, func(a, b *simCall) int { return slices.Compare(a.items, b.items) })
+	return s.calls[rapid.IntRange(0, len(s.calls)-1).Draw(t, "call")]
 }
 
-// waitForWorkers waits until the queue's timer and a Runner's workers have
-// nothing left to do, and records the attempts that have started.
-func (s *simulator) waitForWorkers() {
+// endCall ends c with the given result.
+func (s *simulator) endCall(c *simCall, result error) {
+	s.calls = slices.DeleteFunc(s.calls, func(other *simCall) bool { return other == c })
+	interrupted := c.runner != nil && c.runner.ctx.Err() != nil
+	if c.runner != nil {
+		c.result <- result
+	} else {
+		if result != nil {
+			s.queue.AddRateLimited(c.items[0])
+		}
+		s.queue.Done(c.items[0])
+	}
+
 	synctest.Wait()
-	for range len(s.started) {
-		s.recordStart(<-s.started)
+	var discarded []int
+	for range len(s.discarded) {
+		discarded = append(discarded, <-s.discarded)
+	}
+
+	for _, item := range c.items {
+		err := result
+		if errs, ok := result.(typedqueue.ItemErrors[int]); ok {
+			err = errs[item]
+		}
+		var requeue *typedqueue.RequeueAfterError
+		switch {
+		case err == nil:
+			// A success is only an opDone.
+		case s.canceled[item]:
+			s.record(simEvent{op: opFailCanceled, item: item})
+		case errors.As(err, &requeue):
+			s.record(simEvent{op: opRequeueAfter, item: item, delay: requeue.Delay})
+		case interrupted && err == errTest:
+			s.record(simEvent{op: opInterrupt, item: item})
+		case slices.Contains(discarded, item):
+			s.record(simEvent{op: opDiscard, item: item})
+		default:
+			s.record(simEvent{op: opFail, item: item, delay: s.config.backoff})
+		}
+		s.record(simEvent{op: opDone, item: item})
+	}
+	s.observe()
+}
+
+// Runners.
+
+// drawRunner draws a Runner whose calls last until endCall, even if it is
+// stopped in the meantime.
+func (s *simulator) drawRunner(t *rapid.T) *simRunner {
+	r := new(simRunner)
+	r.ctx, r.stop = context.WithCancel(s.ctx)
+	r.Runner = typedqueue.Runner[int]{
+		Queue:       &s.queue,
+		Workers:     rapid.IntRange(1, maxSimWorkers).Draw(t, "Workers"),
+		MaxAttempts: rapid.IntRange(0, 3).Draw(t, "MaxAttempts"),
+		Logger:      slog.New(slog.DiscardHandler),
+		OnFailure: func(f typedqueue.Failure[int]) {
+			if f.Discarded {
+				s.discarded <- f.Item
+			}
+		},
+	}
+	if rapid.Bool().Draw(t, "RateLimit") {
+		r.RateLimit = rate.NewLimiter(rate.Every(time.Second), 1)
+	}
+
+	call := func(items ...int) error {
+		c := &simCall{items: items, start: elapsed(), runner: r, result: make(chan error)}
+		s.started <- c
+		select {
+		case err := <-c.result:
+			return err
+		case <-s.ctx.Done():
+			return nil
+		}
+	}
+	if rapid.Bool().Draw(t, "batches") {
+		r.BatchSize = rapid.IntRange(2, numSimItems).Draw(t, "BatchSize")
+		r.BatchWait = s.config.batchWait
+		r.ProcessBatch = func(_ context.Context, items []int) error { return call(items...) }
+	} else {
+		r.Process = func(_ context.Context, item int) error { return call(item) }
+	}
+	return r
+}
+
+// changeRunners starts or stops Runners, so that up to two are running.
+func (s *simulator) changeRunners(t *rapid.T) {
+	n := rapid.SampledFrom([]int{2, 1, 0}).Draw(t, "runners")
+	for len(s.runners) < n {
+		s.startRunner(t)
+	}
+	for len(s.runners) > n {
+		s.record(simEvent{op: opStopRunner})
+		s.runners[0].stop()
+		s.runners = s.runners[1:]
 	}
 }
 
-func (s *simulator) recordStart(a *simAttempt) {
-	s.events = append(s.events, simEvent{op: opGet, item: a.item, at: a.start})
-	s.inFlight[a.item] = a
+func (s *simulator) startRunner(t *rapid.T) {
+	r := s.drawRunner(t)
+	s.runners = append(s.runners, r)
+	s.record(simEvent{op: opStartRunner})
+	go r.Run(r.ctx)
 }
 
-func (s *simulator) endAttempt(item int, err error) {
-	a := s.inFlight[item]
-	delete(s.inFlight, item)
-	s.record(simEvent{op: opDone, item: item})
-
-	if s.config.useRunner {
-		a.result <- err
-		s.waitForWorkers()
-		return
+// hasIdleWorker reports whether r has a worker, and a token, for another call.
+func (s *simulator) hasIdleWorker(r *simRunner) bool {
+	busy := 0
+	for _, c := range s.calls {
+		if c.runner == r {
+			busy++
+		}
 	}
-	if err != nil {
-		s.queue.AddRateLimited(item)
-	}
-	s.queue.Done(item)
+	return busy < r.Workers && (r.RateLimit == nil || r.RateLimit.Tokens() >= 1)
 }
 
-// settle ends all pauses, and lets attempts succeed until none has started for
-// longer than any delay. It advances the clock in small steps, so that an early
-// delivery is also recorded early.
-func (s *simulator) settle(t *rapid.T) {
-	const timeout = 10 * time.Minute
+// Settling and finishing.
+
+// simTimeout is far longer than it takes to process every item.
+const simTimeout = 5 * time.Minute
+
+// enableDelivery ends all pauses, and starts a Runner if one is needed.
+func (s *simulator) enableDelivery(t *rapid.T) {
 	s.setPauses(0)
-	s.waitForWorkers()
+	if s.config.useRunners && len(s.runners) == 0 {
+		s.startRunner(t)
+	}
+	s.observe()
+}
+
+// workOneSecond ends the calls in flight with result, and reports whether there
+// were any. It then advances the clock by a small step, so that an early
+// delivery is also recorded early.
+func (s *simulator) workOneSecond(result error) (busy bool) {
+	if !s.config.useRunners {
+		s.getUpTo(numSimItems)
+	}
+	calls := slices.Clone(s.calls)
+	for _, c := range calls {
+		s.endCall(c, result)
+	}
+	time.Sleep(time.Second)
+	s.observe()
+	return len(calls) > 0
+}
+
+// settle lets attempts succeed until none has started for longer than an item
+// can wait for a delay, a batch and a token.
+func (s *simulator) settle(t *rapid.T) {
+	s.enableDelivery(t)
+	longestWait := maxSimDelay + s.config.batchWait + time.Second
 
 	start := time.Now()
 	lastBusy := start
-	for time.Since(lastBusy) <= maxSimDelay {
-		if time.Since(start) > timeout {
-			t.Fatalf("the queue is still delivering %v after the last addition", timeout)
+	for time.Since(lastBusy) <= longestWait {
+		if time.Since(start) > simTimeout {
+			t.Fatalf("the queue is still delivering %v after the last addition", simTimeout)
 		}
-		s.getUpTo(numSimItems)
-		for _, item := range slices.Sorted(maps.Keys(s.inFlight)) {
-			s.endAttempt(item, nil)
+		if s.workOneSecond(nil) {
 			lastBusy = time.Now()
 		}
-
-		time.Sleep(time.Second)
-		s.waitForWorkers()
 	}
 	s.record(simEvent{op: opSettle})
 }
 
-// startRunner starts a Runner whose calls last until endAttempt.
-func (s *simulator) startRunner(t *rapid.T) (stop func()) {
-	r := typedqueue.Runner[int]{
-		Queue:   &s.queue,
-		Workers: rapid.IntRange(1, maxSimWorkers).Draw(t, "Workers"),
-		Logger:  slog.New(slog.DiscardHandler),
-		Process: func(ctx context.Context, item int) error {
-			a := newSimAttempt(item)
-			s.started <- a
-			select {
-			case err := <-a.result:
-				return err
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		},
-	}
+// beginEnding starts to finish the work in another goroutine.
+func (s *simulator) beginEnding(t *rapid.T, ending simEnding) {
+	// Everything else happens at whole seconds, so nothing races with this.
+	timeout := drawDelay(t, "timeout") + time.Second/2
+	r := s.drawRunner(t)
+	s.record(simEvent{op: opFinishing})
 
-	ctx, cancel := context.WithCancel(context.Background())
-	errc := make(chan error)
-	go func() { errc <- r.Run(ctx) }()
-	return func() {
-		cancel()
-		if err := <-errc; err != nil && !errors.Is(err, context.Canceled) {
-			t.Errorf("Run() = %v, want nil or context.Canceled", err)
+	go func() {
+		limited, cancel := context.WithTimeout(s.ctx, timeout)
+		defer cancel()
+
+		switch ending {
+		case endDrain:
+			s.remaining <- s.queue.Drain(s.ctx)
+		case endDrainWithDeadline:
+			s.remaining <- s.queue.Drain(limited)
+		case endShutDown:
+			s.queue.ShutDown()
+			<-limited.Done()
+			s.remaining <- s.queue.Drain(limited)
+		case endShutDownWithDrain:
+			s.queue.ShutDownWithDrain()
+			s.remaining <- s.queue.Remaining()
+		case endRunUntilIdle:
+			s.remaining <- remainingOf(r.RunUntilIdle(r.ctx))
+		case endRunWhile:
+			s.remaining <- remainingOf(r.RunWhile(r.ctx, func(context.Context) error {
+				<-limited.Done()
+				return nil
+			}))
 		}
+	}()
+}
+
+// remainingOf returns the unfinished items that the result of a run reports.
+func remainingOf(err error) []int {
+	var incomplete *typedqueue.IncompleteError[int]
+	if errors.As(err, &incomplete) {
+		return incomplete.Remaining
+	}
+	return nil
+}
+
+// awaitEnding lets attempts succeed until the ending returns or simTimeout has
+// passed. If it may, it makes every item periodic, to keep the workers busy.
+func (s *simulator) awaitEnding(t *rapid.T) {
+	var result error
+	if s.config.useRunners && !slices.Contains(s.config.omit, opRequeueAfter) {
+		result = typedqueue.RequeueAfter(time.Second)
+	}
+	s.enableDelivery(t)
+	for start := time.Now(); !s.finished && time.Since(start) < simTimeout; {
+		s.workOneSecond(result)
 	}
 }
 
@@ -540,4 +793,77 @@ func (s *simSource) popWhileWriting(t *rapid.T, process func(int, typedqueue.Del
 		return err
 	})
 	requireEqual(t, "whether Pop failed", err != nil, fail)
+}
+
+// A simServer is a remote collection that an Informer lists and watches.
+type simServer struct {
+	mu          sync.Mutex
+	objects     map[int]simObject
+	lastVersion int
+	down        bool
+	watcher     typedqueue.Sink[simObject] // nil if there is no watch
+	endWatch    context.CancelFunc
+}
+
+// listAndWatch is a Source.
+func (s *simServer) listAndWatch(ctx context.Context, sink typedqueue.Sink[simObject]) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	s.mu.Lock()
+	if s.down {
+		s.mu.Unlock()
+		return errTest
+	}
+	sink.Replace(slices.Collect(maps.Values(s.objects)))
+	s.watcher, s.endWatch = sink, cancel
+	s.mu.Unlock()
+
+	<-ctx.Done()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watcher = nil
+	return errTest
+}
+
+// write creates, updates or deletes an object, and tells the watcher, if any.
+func (s *simServer) write(t *rapid.T) {
+	key, remove := drawItem(t), rapid.Bool().Draw(t, "delete")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.lastVersion++
+	obj := simObject{Key: key, Version: s.lastVersion}
+	notify := typedqueue.Sink[simObject].Update
+	s.objects[key] = obj
+	if remove {
+		notify = typedqueue.Sink[simObject].Delete
+		delete(s.objects, key)
+	}
+	if s.watcher != nil {
+		notify(s.watcher, obj)
+	}
+}
+
+// setDown begins or ends an outage.
+func (s *simServer) setDown(down bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.down = down
+	if down && s.watcher != nil {
+		s.endWatch()
+	}
+}
+
+// runInformer runs inf until stop is called, which waits for Run to return.
+func runInformer(inf typedqueue.Runnable) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var run sync.WaitGroup
+	run.Go(func() { inf.Run(ctx) })
+	return func() {
+		cancel()
+		run.Wait()
+	}
 }
