@@ -421,6 +421,21 @@ func TestRunnerWaitsForPauseAndSharedInformerAfterShutDown(t *testing.T) {
 	})
 }
 
+func TestRunnerProcessesItemReleasedByOthersAfterShutDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner("a")
+		r.Process = backend.call
+		r.Queue.Get()
+		r.Queue.Add("a")
+		r.Queue.ShutDown()
+		time.AfterFunc(time.Second, func() { r.Queue.Done("a") })
+
+		checkErrorIs(t, "Run()", r.Run(stopAfter(t, time.Hour)), nil)
+		checkEqual(t, "call times", backend.starts, atSeconds(1))
+	})
+}
+
 func TestRunWaitsForOnFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestRunner("a")

@@ -79,9 +79,12 @@ func (w *worker[T]) next() bool {
 
 // waitReadyLocked blocks until an item is ready, releasing the mutex while it
 // waits. It reports false if the run is over.
+//
+// Unlike Get, it keeps waiting after a shutdown, because an item that is still
+// processing elsewhere may become ready again.
 func (w *worker[T]) waitReadyLocked() bool {
 	q := w.queue
-	for w.pool.dequeueCtx.Err() == nil && !q.exhaustedLocked() {
+	for w.pool.dequeueCtx.Err() == nil {
 		if q.canGetLocked() {
 			return true
 		}
