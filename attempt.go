@@ -93,7 +93,7 @@ func (q *RateLimitingQueue[T]) settleLocked(a *attempt[T], maxAttempts int) {
 	a.decision = decide(&a.result, a.entry.history(), limit)
 	a.retryIn = q.applyLocked(a)
 	if a.decision.action == actionRetry {
-		a.entry.ensureExtra().batchLimit = bisect(a.suspects, a.decision.streak, maxAttempts)
+		a.entry.ensureExtra().suspects = a.suspects
 	}
 }
 
@@ -148,19 +148,6 @@ type history struct {
 
 func (h history) empty() bool {
 	return h.failures == 0 && h.postponements == 0
-}
-
-// bisect returns the size of the largest batch in which a failed item may be
-// retried, or zero if any size will do.
-func bisect(suspects, failures, maxAttempts int) int {
-	switch {
-	case suspects == 0:
-		return 0 // the item had its own error, which does the others no harm
-	case maxAttempts != noMaxAttempts && failures >= maxAttempts-1:
-		return 1 // the next attempt is the last
-	default:
-		return (suspects + 1) / 2
-	}
 }
 
 // applyLocked carries out the decision for an unsuccessful attempt. It returns

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"runtime/debug"
 	"slices"
@@ -173,7 +174,7 @@ func (*IncompleteError[T]) masksMarkers() {}
 // summarize formats v as one short line.
 func summarize(v any) string {
 	const maxRunes = 120
-	line, _, _ := strings.Cut(fmt.Sprint(v), "\n")
+	line, _, _ := strings.Cut(formatValue(slog.AnyValue(v)), "\n")
 	if runes := []rune(line); len(runes) > maxRunes {
 		return string(runes[:maxRunes]) + "..."
 	}

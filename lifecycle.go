@@ -21,8 +21,8 @@ type lifecycle struct {
 	// waiting, so each drain notes this count and stops when it changes.
 	shutDownCalls int
 
-	finishers int // goroutines in finishLocked
-	flushers  int // goroutines in flushLocked
+	finishers int // calls to startFinishing that are in effect
+	flushers  int // calls to startFlushing that are in effect
 
 	idleWaiters     waitList // goroutines waiting for the queue to be idle
 	shutDownWaiters waitList // goroutines waiting for phaseOpen to end
@@ -87,10 +87,16 @@ func (q *Queue[T]) Pause() (resume func()) {
 // With a Runner, it is simpler to use [Runner.RunWhile].
 func (q *Queue[T]) Drain(ctx context.Context) (remaining []T) {
 	checkContext(ctx)
+	drained := q.drainCondition()
+	if ctx.Err() == nil {
+		stopFlushing := q.startFlushing()
+		defer stopFlushing()
+	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.flushLocked(ctx, q.drainConditionLocked())
+	q.idleWaiters.waitUntil(ctx, &q.mu, drained)
 	q.shutDownLocked(phaseDrained)
 	return q.remainingLocked()
 }
@@ -140,11 +146,12 @@ func (q *Queue[T]) ShutDown() {
 // ShutDownWithDrain exists for compatibility with client-go. Most programs want
 // [Queue.Drain], which also waits for retries and accepts a deadline.
 func (q *Queue[T]) ShutDownWithDrain() {
+	drained := q.drainCondition()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	q.shutDownLocked(phaseShutDown)
-	q.finishLocked(context.Background(), q.drainConditionLocked())
+	q.idleWaiters.waitUntil(context.Background(), &q.mu, drained)
 }
 
 // ShuttingDown reports whether the queue has been shut down.
@@ -161,35 +168,52 @@ func (q *Queue[T]) shutDownLocked(p phase) {
 	q.wakeAllLocked()
 }
 
-// finishLocked blocks until finished returns true or ctx is done, releasing
-// q.mu while it waits. Meanwhile periodic work is suspended, since it could
-// keep the queue busy forever, and batches do not wait to fill.
-func (q *Queue[T]) finishLocked(ctx context.Context, finished func() bool) {
+// startFinishing declares that the caller is waiting for the end of the work.
+// Until stop is called, RequeueAfter is suspended, since it could keep the queue
+// busy forever, and batches do not wait to fill.
+func (q *Queue[T]) startFinishing() (stop func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	q.finishers++
 	q.batchWaiters.broadcast()
-	q.idleWaiters.waitUntil(ctx, &q.mu, finished)
-	q.finishers--
 
-	if q.initialized {
-		q.timer.fireBy(q.nextRequeueLocked())
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.finishers--
+		if q.initialized {
+			q.timer.fireBy(q.nextRequeueLocked())
+		}
 	}
 }
 
-// flushLocked is like finishLocked, for a caller that expects no more input.
-// There is then no point in waiting for a quiet period, so it also suspends
-// debouncing.
-func (q *Queue[T]) flushLocked(ctx context.Context, finished func() bool) {
-	if ctx.Err() == nil && q.phase == phaseOpen {
+// startFlushing is like startFinishing, but also declares that the input has
+// ended. There is then no point in waiting for a quiet period, so it suspends
+// Debounce too.
+func (q *Queue[T]) startFlushing() (stop func()) {
+	q.mu.Lock()
+	q.flushers++
+	if q.phase == phaseOpen {
 		q.endDebouncesLocked()
 	}
-	q.flushers++
-	q.finishLocked(ctx, finished)
-	q.flushers--
+	q.mu.Unlock()
+	stopFinishing := q.startFinishing()
+
+	return func() {
+		stopFinishing()
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.flushers--
+	}
 }
 
-// drainConditionLocked returns the condition that ends a drain which starts
-// now: the queue is idle, or ShutDown has been called since.
-func (q *Queue[T]) drainConditionLocked() func() bool {
+// drainCondition returns the condition that ends a drain which starts now: the
+// queue is idle, or ShutDown has been called since. The condition must be
+// evaluated with q.mu held.
+func (q *Queue[T]) drainCondition() func() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
 	calls := q.shutDownCalls
 	return func() bool { return q.idleLocked() || q.shutDownCalls > calls }
 }

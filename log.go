@@ -7,6 +7,7 @@ import (
 	"math/bits"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -248,31 +249,54 @@ func logStrayErrors[T comparable](l *runLog, batch []attempt[T], errs ItemErrors
 // Formatting item itself could follow a pointer to a map that a worker is
 // writing, which would crash the process.
 func describe(item any) any {
-	v := reflect.ValueOf(item)
-	if !hasPointers(v) {
-		return item
+	if v := reflect.ValueOf(item); hasPointers(v) {
+		return formatShallow(v)
 	}
-	if v.Kind() == reflect.Pointer {
-		return fmt.Sprintf("(%T)(%p)", item, item)
-	}
-
-	switch item.(type) {
-	case slog.LogValuer, fmt.Stringer:
-		return fmt.Sprintf("%T", item) // the method may exist to hide a field
-	default:
-		// In an unexported field, fmt follows no pointer and calls no method.
-		return fmt.Sprintf("%T%v", item, struct{ item any }{item})
-	}
+	return item
 }
 
 // describeHeld is like describe for an item that the calling worker holds, and
 // whose methods it may therefore call.
 func describeHeld(item any) any {
-	switch item.(type) {
-	case slog.LogValuer, fmt.Stringer:
-		return slog.AnyValue(item).Resolve().String()
+	if formatsItself(reflect.TypeOf(item)) {
+		return formatValue(slog.AnyValue(item))
+	}
+	return describe(item)
+}
+
+func formatsItself(t reflect.Type) bool {
+	return t != nil && (t.Implements(reflect.TypeFor[slog.LogValuer]()) || t.Implements(reflect.TypeFor[fmt.Stringer]()))
+}
+
+// formatValue is like v.String but calls the LogValue methods within v.
+func formatValue(v slog.Value) string {
+	v = v.Resolve()
+	if v.Kind() != slog.KindGroup {
+		return v.String()
+	}
+	var attrs []string
+	for _, a := range v.Group() {
+		attrs = append(attrs, a.Key+"="+formatValue(a.Value))
+	}
+	return fmt.Sprint(attrs)
+}
+
+// formatShallow formats v without following a pointer or passing one to a
+// method.
+func formatShallow(v reflect.Value) string {
+	switch {
+	case !hasPointers(v):
+		return fmt.Sprint(v)
+	case v.Kind() == reflect.Pointer:
+		return fmt.Sprintf("(%v)(%#x)", v.Type(), v.Pointer())
+	case v.Kind() == reflect.Struct && !formatsItself(v.Type()): // a method may hide secrets
+		fields := make([]string, v.NumField())
+		for i := range fields {
+			fields[i] = formatShallow(v.Field(i))
+		}
+		return "{" + strings.Join(fields, " ") + "}"
 	default:
-		return describe(item)
+		return v.Type().String()
 	}
 }
 

@@ -25,8 +25,9 @@ type readyQueue[T comparable] struct {
 	// back, which results in round-robin order.
 	rotation priorityQueue[*group[T]]
 
-	// No entry has been ready since before nonEmptySince. Only batching needs
-	// to know that, so the clock is read only once timed has been set.
+	// nonEmptySince is when an entry was last pushed while none could be popped,
+	// which bounds the time that any has waited for a batch. To spare other
+	// programs the clock reading, it is maintained only once timed is set.
 	timed         bool
 	nonEmptySince instant
 }
@@ -45,7 +46,7 @@ func (g *group[T]) load() int { return g.processing }
 
 // push adds e behind the other entries of its group and priority.
 func (r *readyQueue[T]) push(e *entry[T]) {
-	if r.timed && r.len == 0 {
+	if r.timed && !r.canPop() {
 		r.nonEmptySince = now()
 	}
 	r.len++
@@ -193,10 +194,14 @@ const starvationInterval = 16
 // before it starts to age. Otherwise the protection from starvation would give
 // one worker after another to a group of slow items, which is always the
 // oldest. The handicap is small for a group with one hung attempt, and grows
-// steeply for one that already holds many workers.
+// quadratically for one that holds several workers. Beyond that it grows
+// linearly, since a single batch can make for a high load.
 func loadHandicap(load int) uint64 {
-	const base = 256
-	return base * uint64(load) * uint64(load)
+	const (
+		base       = 256
+		linearFrom = 8
+	)
+	return base * uint64(load) * uint64(min(load, linearFrom))
 }
 
 // A level holds the elements of one priority and load.

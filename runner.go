@@ -52,7 +52,8 @@ type Runner[T comparable] struct {
 	// after an ordinary error or a panic the batch is bisected: its items are
 	// retried in batches of half the size, and alone for their last attempt.
 	// Unless MaxAttempts is one, such an error discards only an item that was
-	// alone, even if that takes one attempt more.
+	// alone, even if that takes one attempt more. While the retries succeed,
+	// their batches grow again.
 	//
 	// If the backend is down, return [RetryAfter], which keeps the batch whole
 	// and does not count toward MaxAttempts.
@@ -67,9 +68,10 @@ type Runner[T comparable] struct {
 	// Zero or less means that a worker takes whatever is ready. BatchWait is
 	// unused without ProcessBatch.
 	//
-	// A batch starts early once BatchSize items are ready, or if the queue's
-	// Capacity keeps it from growing. There is no wait during RunUntilIdle,
-	// Drain or the end of RunWhile, or after a shutdown.
+	// A batch starts early once BatchSize items are ready, counting any that
+	// MaxPerGroup holds back, or if the queue's Capacity keeps it from growing.
+	// There is no wait during RunUntilIdle, Drain or the end of RunWhile, or
+	// after a shutdown.
 	BatchWait time.Duration
 
 	// Workers is the maximum number of concurrent calls to Process or
@@ -100,8 +102,8 @@ type Runner[T comparable] struct {
 	// RateLimit, if non-nil, limits the rate of calls across all workers. Each
 	// call takes one token, whether it is a first attempt, a retry or a batch.
 	// Items stay in the queue until the token is available, and the wait does
-	// not count toward Timeout. A change to the limit takes effect within a
-	// second, or at the next call if the limiter is shared.
+	// not count toward Timeout. A raised limit takes effect within a second if
+	// the limiter is not shared, and any other change after the next call.
 	//
 	// Timers are only precise to about a millisecond, so above 100 calls per
 	// second, use a burst of at least a hundredth of the rate.
@@ -117,7 +119,7 @@ type Runner[T comparable] struct {
 	// returns. It is not called for [RetryAfter], and does not replace logging.
 	//
 	// OnFailure may be called concurrently. It may use the queue, but must not
-	// panic or wait for the queue to become idle.
+	// panic, or wait for the queue as AddContext and WaitIdle do.
 	OnFailure func(Failure[T])
 
 	// Logger receives the 1st, 2nd, 4th, 8th, ... consecutive failure or
@@ -166,10 +168,9 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 	p := newPool(ctx, r)
 	defer p.cancelRun(nil)
 
-	p.run(func() {
-		p.awaitShutDown(p.dequeueCtx)
-		p.awaitIdle()
-	})
+	p.start()
+	p.awaitShutDown(p.dequeueCtx)
+	p.finish()
 	return mask(context.Cause(p.runCtx))
 }
 
@@ -185,8 +186,12 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	p := newPool(ctx, r)
 	defer p.cancelRun(nil)
 
+	stopFinishing := r.Queue.startFinishing()
+	defer stopFinishing()
+
 	p.discards = new(discardLog[T])
-	p.run(p.awaitIdle)
+	p.start()
+	p.finish()
 	return p.incompleteError(nil)
 }
 
@@ -212,13 +217,14 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 	p := newPool(ctx, r)
 	defer p.cancelRun(nil)
 
-	var inputErr error
 	p.discards = new(discardLog[T])
-	p.flush = true
-	p.run(func() {
-		inputErr = p.runProducer(produce)
-		p.awaitIdle()
-	})
+	p.start()
+	inputErr := p.runProducer(produce)
+	if p.runCtx.Err() == nil {
+		stopFlushing := p.config.Queue.startFlushing()
+		defer stopFlushing()
+	}
+	p.finish()
 	return p.incompleteError(inputErr)
 }
 
@@ -284,10 +290,16 @@ func (r *Runner[T]) checkConfig() {
 }
 
 // A pool is the state of one run. It starts and stops the informers and the
-// workers; worker.go describes what those do with an item.
+// workers; worker.go describes what those do with an item. A run ends in one of
+// three ways:
+//
+//   - The work is over. awaitIdle cancels dequeueCtx and the workers exit.
+//   - The caller cancels runCtx, and thereby dequeueCtx. Each worker exits when
+//     its call returns. callCtx is canceled after the grace period.
+//   - Something fails, such as an informer, and calls abort. That cancels runCtx
+//     with the same effect.
 type pool[T comparable] struct {
 	config   Runner[T]      // a copy, with defaults filled in
-	flush    bool           // finishing the work ends debounce delays
 	discards *discardLog[T] // nil for Run
 	log      *runLog
 	watchdog *watchdog[T]
@@ -313,12 +325,19 @@ type pool[T comparable] struct {
 	// to fill or for a token.
 	paceSem chan struct{}
 
-	background sync.WaitGroup // all goroutines other than the workers
-	synced     atomic.Bool    // config.Informers have synced
-	delivered  bool           // an attempt has started; guarded by the queue's mutex
-	abortOnce  sync.Once
+	workers        sync.WaitGroup
+	background     sync.WaitGroup // all other goroutines
+	stopBackground context.CancelFunc
+	abortOnce      sync.Once
 
-	// These describe how the run ended. They may be read once run has returned.
+	synced atomic.Bool // config.Informers have synced
+	resume func()      // ends the pause for that sync
+
+	// The queue's mutex guards these.
+	delivered    bool // an attempt has started
+	clearedCalls int  // successful retries of suspects since a batch last failed
+
+	// These describe how the run ended. They may be read after finish.
 	endedIdle     bool
 	endedUnsynced bool
 	abortErr      error
@@ -348,39 +367,33 @@ func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
 	return p
 }
 
-// run starts the informers and workers, calls awaitEnd, and waits for all of
-// them to stop. A run ends in one of three ways:
-//
-//   - The work is over. awaitEnd cancels dequeueCtx and the workers exit.
-//   - The caller cancels runCtx, and thereby dequeueCtx. Each worker exits when
-//     its call returns. callCtx is canceled after the grace period.
-//   - Something fails, such as an informer, and calls abort. That cancels runCtx
-//     with the same effect.
-//
-// In each case, the informers are stopped after the last worker has exited.
-func (p *pool[T]) run(awaitEnd func()) {
+// start starts the informers and workers. The caller must then call finish.
+func (p *pool[T]) start() {
 	// Background tasks outlive runCtx, because calls in flight may need them.
-	backgroundCtx, stopBackground := context.WithCancel(context.WithoutCancel(p.runCtx))
-	resume := p.startInformers(backgroundCtx)
-	defer resume()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(p.runCtx))
+	p.stopBackground = cancel
+	p.resume = p.startInformers(ctx)
 
-	// See worker.waitReadyLocked.
-	context.AfterFunc(p.dequeueCtx, p.wakeWorkers)
-
-	var workers sync.WaitGroup
 	for range p.config.Workers {
 		w := &worker[T]{pool: p, config: &p.config, queue: p.config.Queue}
 		p.watchdog.workers = append(p.watchdog.workers, w)
-		workers.Go(w.run)
+		p.workers.Go(w.run)
 	}
-	p.background.Go(func() { p.watchdog.run(backgroundCtx, p.log) })
-	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
+	p.background.Go(p.wakeWorkersAtEnd)
+	p.background.Go(func() { p.watchdog.run(ctx, p.log) })
+	p.background.Go(func() { p.cancelCallsAfterGracePeriod(ctx) })
+}
 
-	awaitEnd()
-	workers.Wait()
+// finish blocks until the work is over or the run is canceled. It then stops
+// the workers and, after them, the informers.
+func (p *pool[T]) finish() {
+	p.awaitIdle()
+	p.workers.Wait()
 	p.endedUnsynced = p.awaitingSync()
-	stopBackground()
+
+	p.stopBackground()
 	p.background.Wait()
+	p.resume()
 
 	// Log abortErr, because Run does not return it if it was canceled first.
 	if p.abortErr != nil {
@@ -410,11 +423,7 @@ func (p *pool[T]) awaitIdle() {
 		abandoned := q.shutDownCalls > 0 && !p.synced.Load()
 		return q.idleLocked() || q.phase == phaseDrained || abandoned
 	}
-	if p.flush {
-		q.flushLocked(p.dequeueCtx, finished)
-	} else {
-		q.finishLocked(p.dequeueCtx, finished)
-	}
+	q.idleWaiters.waitUntil(p.dequeueCtx, &q.mu, finished)
 
 	// The queue is still locked, so no worker can take an item that is added
 	// after it became idle.
@@ -422,8 +431,10 @@ func (p *pool[T]) awaitIdle() {
 	p.endedIdle = q.phase == phaseOpen && q.idleLocked()
 }
 
-// wakeWorkers makes the waiting workers notice that dequeueCtx is done.
-func (p *pool[T]) wakeWorkers() {
+// wakeWorkersAtEnd makes the waiting workers notice that dequeueCtx is done.
+func (p *pool[T]) wakeWorkersAtEnd() {
+	<-p.dequeueCtx.Done()
+
 	q := p.config.Queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -515,13 +526,15 @@ func runInformer(ctx context.Context, informer Runnable) error {
 }
 
 // awaitSync calls informer.WaitSynced. Until its Run has begun, an Informer
-// still reports the failure of its previous run, so awaitSync then asks again.
-// If the failure is that of this run, runInformer reports it.
+// still reports the failure of its previous run, so awaitSync asks again for a
+// while. If the failure is that of this run, runInformer reports it at once.
 func awaitSync(ctx context.Context, informer Runnable) error {
 	const retryInterval = 10 * time.Millisecond
+	deadline := now().add(slowThreshold)
 	for {
 		err := informer.WaitSynced(ctx)
-		if !errors.Is(err, errInformerFailed) || !sleep(ctx, retryInterval) {
+		mayBeStale := errors.Is(err, errInformerFailed) && now() < deadline
+		if !mayBeStale || !sleep(ctx, retryInterval) {
 			return err
 		}
 	}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
-
-	"golang.org/x/time/rate"
 )
 
 // A worker takes each item through five steps, which correspond to those of a
@@ -108,9 +106,9 @@ func (w *worker[T]) startLocked() {
 		e.runnerOwned = true
 		w.batch = append(w.batch, attempt[T]{item: e.item, entry: e, waited: waited})
 
-		size = min(size, e.batchLimit())
+		size = min(size, w.batchLimitLocked(e))
 		n := len(w.batch)
-		if n == size || !q.canGetLocked() || q.ready.peek().batchLimit() <= n {
+		if n == size || !q.canGetLocked() || w.batchLimitLocked(q.ready.peek()) <= n {
 			break
 		}
 	}
@@ -118,6 +116,21 @@ func (w *worker[T]) startLocked() {
 	w.slowAfter = 0
 	w.pool.delivered = true
 	w.pool.watchdog.armLocked()
+}
+
+// batchLimitLocked returns the size of the largest batch that e may be part of.
+func (w *worker[T]) batchLimitLocked(e *entry[T]) int {
+	maxAttempts := w.config.MaxAttempts
+	switch {
+	case e.suspects() == 0:
+		return w.config.BatchSize
+	case maxAttempts != noMaxAttempts && e.history().failures >= maxAttempts-1:
+		return 1 // this attempt is the last
+	default:
+		// An outage bisects every batch down to single items. If suspects then
+		// succeed call after call, they were not to blame, so let batches grow.
+		return max((e.suspects()+1)/2, w.pool.clearedCalls/2)
+	}
 }
 
 // process makes one call for batch. If the call returns an error or panics,
@@ -231,6 +244,16 @@ func (w *worker[T]) settle() {
 }
 
 func (w *worker[T]) settleLocked() {
+	if w.numSettled == len(w.batch) {
+		return
+	}
+	switch first := &w.batch[0]; {
+	case !first.succeeded() && first.suspects > 0:
+		w.pool.clearedCalls = 0
+	case first.succeeded() && first.entry.suspects() > 0:
+		w.pool.clearedCalls++
+	}
+
 	for ; w.numSettled < len(w.batch); w.numSettled++ {
 		a := &w.batch[w.numSettled]
 		a.worked = w.queue.ageLocked(a.entry)
@@ -351,46 +374,39 @@ func (w *worker[T]) batchCompleteLocked() bool {
 
 var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants tokens")
 
+// limitCheckInterval is how often a worker that is waiting for a token looks
+// for a change to the limit.
+const limitCheckInterval = time.Second
+
 // waitToken waits for a token, if there is a RateLimit. It reports false if the
-// run is over. It does not use RateLimit.Wait, which gives up early if the
-// context has a deadline.
+// run is over. It does not use RateLimit.Wait, which ignores changes to the
+// limit and gives up early if the context has a deadline.
 func (w *worker[T]) waitToken() bool {
 	limiter := w.config.RateLimit
 	if limiter == nil {
 		return true
 	}
-	for !shouldReserve(limiter) {
-		if !sleep(w.pool.dequeueCtx, reserveAhead) {
+	reservedLimit := limiter.Limit()
+	token := limiter.Reserve()
+
+	for token.OK() && limiter.Limit() > 0 {
+		delay := token.Delay()
+		if limit := limiter.Limit(); limit > reservedLimit {
+			// A reservation is a debt of tokens, which is now repaid sooner.
+			seconds := -limiter.Tokens() / float64(limit)
+			delay = min(delay, time.Duration(seconds*float64(time.Second)))
+		}
+		if delay <= 0 {
+			return true
+		}
+		if !sleep(w.pool.dequeueCtx, min(delay, limitCheckInterval)) {
+			token.Cancel()
 			return false
 		}
 	}
-
-	token := limiter.Reserve()
-	delay := token.Delay()
-	if !token.OK() || limiter.Limit() <= 0 {
-		token.Cancel()
-		w.pool.abort(errNoTokens)
-		return false
-	}
-	if delay > 0 && !sleep(w.pool.dequeueCtx, delay) {
-		token.Cancel()
-		return false
-	}
-	return true
-}
-
-// reserveAhead is how long before it is available a token is reserved.
-const reserveAhead = time.Second
-
-// shouldReserve reports whether it is time to reserve a token. A reservation
-// ignores later changes to the limit, so it is best made late. But if other
-// users of limiter hold reservations, we must queue behind them or starve.
-func shouldReserve(limiter *rate.Limiter) bool {
-	const roundingError = 0.001
-	tokens := limiter.Tokens()
-	availableSoon := tokens+float64(limiter.Limit())*reserveAhead.Seconds() >= 1
-	contended := tokens < -roundingError
-	return availableSoon || contended || !grantsTokens(limiter)
+	token.Cancel()
+	w.pool.abort(errNoTokens)
+	return false
 }
 
 // tryStart starts a batch if an item is ready, and reports whether it did.
