@@ -394,6 +394,27 @@ func TestImmutableItemsAreDescribedInFull(t *testing.T) {
 	}
 }
 
+type secret string
+
+func (secret) LogValue() slog.Value { return slog.StringValue("REDACTED") }
+
+type login struct{ password secret }
+
+func (l login) LogValue() slog.Value { return slog.GroupValue(slog.Any("password", l.password)) }
+
+func TestLogAndErrorHonorNestedLogValue(t *testing.T) {
+	r := newTestRunner(login{password: "hunter2"})
+	r.Process = alwaysReturn[login](Terminal(errTest))
+	log := recordRunnerLog(r)
+
+	err := r.RunUntilIdle(t.Context())
+	for _, got := range []string{log.lines()[0], err.Error()} {
+		if want := "[password=REDACTED]"; !strings.Contains(got, want) {
+			t.Errorf("got %q, want it to contain %q", got, want)
+		}
+	}
+}
+
 // Helpers.
 
 // jsonLogger returns a logger that writes to r in JSON format.

@@ -969,6 +969,20 @@ func TestRunUntilIdleIsIncompleteIfSharedInformerHasNotSynced(t *testing.T) {
 	})
 }
 
+func TestPeriodicWorkIsNotRemainingAfterGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("periodic", "slow")
+		r.GracePeriod = time.Hour
+		r.Process = func(_ context.Context, item string) error {
+			if item == "slow" {
+				time.Sleep(time.Minute)
+			}
+			return RequeueAfter(time.Second)
+		}
+		checkErrorIs(t, "RunUntilIdle()", r.RunUntilIdle(stopAfter(t, 10*time.Second)), nil)
+	})
+}
+
 func TestShutDownWithDrainKeepsRunnerWaitingForSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var backend fakeBackend[string]

@@ -501,6 +501,25 @@ func TestBisectedItemJoinsNoLargerBatchUntilItSucceeds(t *testing.T) {
 	})
 }
 
+func TestBatchesGrowAgainAfterOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner(numberedItems(1000)...)
+		r.BatchSize = 20
+		var sizes []int // of the batches that succeed
+		r.ProcessBatch = func(_ context.Context, items []int) error {
+			if elapsed() < time.Minute {
+				return errTest
+			}
+			sizes = append(sizes, len(items))
+			return nil
+		}
+
+		runToSuccess(t, r)
+		checkEqual(t, "first batch size", sizes[0], 1)
+		checkEqual(t, "largest batch size", slices.Max(sizes), 20)
+	})
+}
+
 func TestBatchCountsFailuresPerItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := fakeBackend[[]string]{results: []error{
@@ -662,6 +681,24 @@ func TestBatchWaitEndsWithTheRun(t *testing.T) {
 		runAndStopAfter(t, r, time.Second)
 		checkEqual(t, "end of the run", elapsed(), time.Second)
 		checkEqual(t, "Stats", r.Queue.Stats(), Stats{Ready: 1, Adds: 1})
+	})
+}
+
+func TestGroupAtLimitDoesNotEndBatchWaitOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[[]string]
+		r := newTestRunner[string]()
+		r.ProcessBatch = backend.call
+		r.BatchSize = 10
+		r.BatchWait = time.Second
+		r.Queue.GroupBy = func(item string) string { return item[:1] }
+		r.Queue.MaxPerGroup = 1
+		addAndGet(t, r.Queue, "a1")
+		r.Queue.Add("a2")
+		time.AfterFunc(10*time.Second, func() { r.Queue.Add("b1") })
+
+		runAndStopAfter(t, r, time.Minute)
+		checkEqual(t, "call times", backend.starts, atSeconds(11))
 	})
 }
 
@@ -1010,6 +1047,19 @@ func TestRunEndsIfRateLimitStopsGrantingTokens(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRateLimitRecoversFromBeingLowered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner(numberedItems(10)...)
+		r.Process = alwaysReturn[int](nil)
+		r.RateLimit = rate.NewLimiter(10, 1)
+		time.AfterFunc(50*time.Millisecond, func() { r.RateLimit.SetLimit(rate.Every(time.Hour)) })
+		time.AfterFunc(5*time.Second, func() { r.RateLimit.SetLimit(10) })
+
+		runToSuccess(t, r)
+		checkEqual(t, "end of the run", elapsed().Round(time.Second), 6*time.Second)
+	})
 }
 
 // Helpers.
