@@ -22,12 +22,12 @@ func TestMutantsBreakTheQueueOnlyWhenSelected(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, m := range append([]mutant{{}}, mutants...) {
-		got, err := probe.run("probe", m.name, packageTimeout)
+	for _, m := range append([]mutant{{name: noMutant}}, mutants...) {
+		got, err := probe.run(m.name, 1, packageTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := m.name == ""; got.ok != want || got.passed["TestProbe"] != want {
+		if want := m.name == noMutant; got.ok != want || got.passed["TestProbe"] != want {
 			t.Errorf("mutant %q: outcome = %+v, want success: %t", m.name, got, want)
 		}
 	}

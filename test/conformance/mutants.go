@@ -16,7 +16,10 @@ type mutant struct {
 	bug    string
 }
 
-const mutatedFile = "queue.go"
+const (
+	mutatedFile = "queue.go"
+	noMutant    = "no-mutant"
+)
 
 // Each mutant strikes every other time that its statement is reached.
 var mutants = []mutant{

@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// maxAttempts is how often a failing package is run. Many upstream tests
-	// have deadlines that a busy machine can miss.
-	maxAttempts = 3
+	// A failing package is run again, because many upstream tests have deadlines
+	// that a busy machine can miss.
+	maxAttempts       = 3
+	maxMutantAttempts = 2
 
 	packageTimeout = 20 * time.Minute
 )
@@ -31,16 +32,9 @@ type testBinary struct {
 // test runs the tests until they pass, at most maxAttempts times, and then with
 // each mutant. A failing test is part of the result, not an error.
 func (b testBinary) test() (result, error) {
-	var attempts []outcome
-	for i := range maxAttempts {
-		o, err := b.run(fmt.Sprint("attempt", i+1), "", packageTimeout)
-		if err != nil {
-			return result{}, err
-		}
-		attempts = append(attempts, o)
-		if o.ok {
-			break
-		}
+	attempts, err := b.runUntilPass(noMutant, maxAttempts, packageTimeout)
+	if err != nil {
+		return result{}, err
 	}
 	r := summarize(b.pkg, attempts)
 	if name := b.knownFailure(); name != "" {
@@ -57,15 +51,31 @@ func (b testBinary) test() (result, error) {
 	r.Mutated = 1
 	r.Detected = make(map[string]int)
 	for _, m := range mutants {
-		o, err := b.run(m.name, m.name, timeout)
+		attempts, err := b.runUntilPass(m.name, maxMutantAttempts, timeout)
 		if err != nil {
 			return result{}, err
 		}
-		if !o.ok {
+		if last := attempts[len(attempts)-1]; !last.ok {
 			r.Detected[m.name] = 1
 		}
 	}
 	return r, nil
+}
+
+// runUntilPass runs the binary up to n times, and returns each outcome.
+func (b testBinary) runUntilPass(mutant string, n int, timeout time.Duration) ([]outcome, error) {
+	var attempts []outcome
+	for i := range n {
+		o, err := b.run(mutant, i+1, timeout)
+		if err != nil {
+			return nil, err
+		}
+		attempts = append(attempts, o)
+		if o.ok {
+			break
+		}
+	}
+	return attempts, nil
 }
 
 // knownFailure returns the name of the test that cannot pass, if any.
@@ -84,9 +94,10 @@ type outcome struct {
 	duration time.Duration
 }
 
-// run runs the binary once, with the named mutant if mutant is not empty. The
-// output goes to a file beside the binary, named after label.
-func (b testBinary) run(label, mutant string, timeout time.Duration) (outcome, error) {
+// run runs the binary once with the named mutant. The output goes to a file
+// beside the binary.
+func (b testBinary) run(mutant string, attempt int, timeout time.Duration) (outcome, error) {
+	label := fmt.Sprintf("%s.%d", mutant, attempt)
 	eventLog := b.file + ".events"
 	if err := os.WriteFile(eventLog, nil, 0o666); err != nil {
 		return outcome{}, err
@@ -97,7 +108,7 @@ func (b testBinary) run(label, mutant string, timeout time.Duration) (outcome, e
 	}
 	defer logFile.Close()
 
-	cmd := exec.Command(b.file, b.flags(timeout, mutant != "")...)
+	cmd := exec.Command(b.file, b.flags(timeout, mutant != noMutant)...)
 	cmd.Dir = b.dir
 	cmd.Env = append(cmd.Environ(),
 		"TYPEDQUEUE_INFORMERS=1", "TYPEDQUEUE_TRYOUT="+eventLog, "TYPEDQUEUE_MUTANT="+mutant)
