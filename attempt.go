@@ -1,14 +1,14 @@
 package typedqueue
 
 import (
-	"cmp"
-	"slices"
+	"reflect"
 	"time"
 )
 
-// This file defines what the result of an attempt does to its item. The pure
-// function decide, which the FIFOs use too, chooses an action, and applyLocked
-// carries it out.
+// This file defines what an attempt's error does to its item, in three steps:
+// classify turns the error into a result, decide combines that with the item's
+// history to choose an action, and applyLocked carries the action out. The first
+// two are pure functions, which the FIFOs use too.
 
 // An attempt is one delivery of an item to a Runner's worker.
 type attempt[T comparable] struct {
@@ -18,7 +18,7 @@ type attempt[T comparable] struct {
 	worked time.Duration // for Queue.OnDone
 
 	// outcome is nil if the call returned nil, which keeps the usual case cheap.
-	*outcome
+	outcome *outcome
 }
 
 // An outcome says how an attempt ended, and what the queue did about it.
@@ -39,62 +39,115 @@ type outcome struct {
 
 // succeeded reports whether the call returned nil or RequeueAfter for the item.
 func (a *attempt[T]) succeeded() bool {
-	return a.outcome == nil || a.result.kind == resultSuccess
+	return a.outcome == nil || a.outcome.result.kind == resultSuccess
 }
 
 // failed reports whether a settled attempt counted as a failure.
 func (a *attempt[T]) failed() bool {
-	return !a.succeeded() && (a.decision.action == actionRetry || a.decision.action == actionDiscard)
+	o := a.outcome
+	return o != nil && (o.decision.action == actionRetry || o.decision.action == actionDiscard)
 }
 
 // failure describes a settled attempt that has failed.
 func (a *attempt[T]) failure() Failure[T] {
+	o := a.outcome
 	return Failure[T]{
 		Item:      a.item,
-		Err:       a.result.maskedErr(),
-		Attempt:   a.decision.streak,
-		RetryIn:   a.retryIn,
-		Discarded: a.decision.action == actionDiscard,
+		Err:       o.result.maskedErr(),
+		Attempt:   o.decision.streak,
+		RetryIn:   o.retryIn,
+		Discarded: o.decision.action == actionDiscard,
 	}
 }
 
-// itemsOf returns the items of batch in a new slice.
-func itemsOf[T comparable](batch []attempt[T]) []T {
-	items := make([]T, len(batch))
-	for i := range items {
-		items[i] = batch[i].item
-	}
-	return items
+// A result is a classified error. The zero value is a plain success.
+type result struct {
+	err                 error
+	kind                resultKind
+	panicked            bool          // err contains a PanicError
+	failedWhileStopping bool          // for resultInterrupted: err is more than a cancellation
+	hasItemErrors       bool          // err contains an ItemErrors
+	requeue             bool          // err contains a RequeueAfter
+	requeueAfter        time.Duration // the shortest RequeueAfter, if requeue is set
+	retryAfter          time.Duration // the longest RetryAfter, or zero
 }
 
-// markInterrupted makes the items of batch return to the queue without a failure.
-func markInterrupted[T comparable](batch []attempt[T]) {
-	for i := range batch {
-		batch[i].outcome = &outcome{result: result{kind: resultInterrupted}}
-	}
-}
+// A resultKind is the way an attempt ended. The constants are in order of
+// precedence: among joined errors, the greatest kind wins.
+type resultKind uint8
 
-// settleLocked acts on the result of an attempt that is still in flight.
-func (q *RateLimitingQueue[T]) settleLocked(a *attempt[T], maxAttempts int) {
-	if a.succeeded() {
-		q.stats.Succeeded++
-		q.setHistoryLocked(a.entry, history{})
-		forget(q.Limiter, a.item)
-		if a.outcome != nil && a.result.requeue {
-			q.requeueAfterLocked(a)
+const (
+	resultSuccess     resultKind = iota // nil or RequeueAfter
+	resultPostponed                     // RetryAfter
+	resultInterrupted                   // cut short because a Runner is stopping
+	resultFailure                       // an ordinary error or a panic
+	resultTerminal                      // Terminal
+)
+
+// defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
+// missing Retry-After header does not cause a busy loop.
+const defaultRetryAfter = time.Second
+
+// classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
+// err. It walks the error tree itself, because errors.As would look beneath the
+// outermost marker and would depend on the order of a join. It may panic if err
+// is a nil pointer.
+func classify(err error) result {
+	r := result{kind: resultFailure}
+	switch err := err.(type) {
+	case nil:
+		r.kind = resultSuccess
+	case *TerminalError:
+		r.kind = resultTerminal
+	case *RetryAfterError:
+		r = result{kind: resultPostponed, retryAfter: err.Delay}
+		if err.Delay <= 0 {
+			r.retryAfter = defaultRetryAfter
 		}
-		return
-	}
+	case *RequeueAfterError:
+		r = result{kind: resultSuccess, requeue: true, requeueAfter: err.Delay}
+	case *PanicError:
+		r.panicked = true
+	case anyItemErrors:
+		r.hasItemErrors = true
 
-	limit := maxAttempts
-	if a.suspects > 1 && maxAttempts > 1 {
-		limit = noMaxAttempts // another item may be to blame
+		// An empty ItemErrors is a success. A struct that embeds one matches
+		// this case too, but is an error in its own right.
+		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
+			r.kind = resultSuccess
+		}
+	default:
+		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
+			r = classify(wrapped[0])
+			for _, other := range wrapped[1:] {
+				r = r.join(classify(other))
+			}
+		}
 	}
-	a.decision = decide(&a.result, a.entry.history(), limit)
-	a.retryIn = q.applyLocked(a)
-	if a.decision.action == actionRetry {
-		a.entry.ensureExtra().suspects = a.suspects
+	r.err = err
+	return r
+}
+
+// join combines two results that apply to the same attempt. It keeps r.err.
+func (r result) join(other result) result {
+	r.kind = max(r.kind, other.kind)
+	r.panicked = r.panicked || other.panicked
+	r.hasItemErrors = r.hasItemErrors || other.hasItemErrors
+	r.retryAfter = max(r.retryAfter, other.retryAfter)
+	if other.requeue && (!r.requeue || other.requeueAfter < r.requeueAfter) {
+		r.requeue = true
+		r.requeueAfter = other.requeueAfter
 	}
+	return r
+}
+
+// maskedErr returns r.err in a form that another queue treats as an
+// ordinary failure. An error that already is one is returned unchanged.
+func (r result) maskedErr() error {
+	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.hasItemErrors {
+		return &maskedError{r.err}
+	}
+	return r.err
 }
 
 // noMaxAttempts is the value of maxAttempts that means no limit.
@@ -150,32 +203,58 @@ func (h history) empty() bool {
 	return h.failures == 0 && h.postponements == 0
 }
 
+// succeedLocked records the success of an attempt.
+func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
+	q.stats.Succeeded++
+	q.setHistoryLocked(a.entry, history{})
+	forget(q.Limiter, a.item)
+	if o := a.outcome; o != nil && o.result.requeue {
+		q.requeueAfterLocked(a.entry, o)
+	}
+}
+
+// requeueAfterLocked implements RequeueAfter.
+func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
+	if e.dirty {
+		return // the next attempt will decide when to run again
+	}
+	if o.result.requeueAfter <= 0 {
+		q.markUnfinishedLocked(e, 0)
+		return
+	}
+	if q.admitLocked(1) {
+		due := o.endedAt.add(o.result.requeueAfter)
+		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
+		q.timer.fireBy(due)
+	}
+}
+
 // applyLocked carries out the decision for an unsuccessful attempt. It returns
 // the time until the item is retried, or zero if it will not be.
-func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration) {
-	e := a.entry
-	q.setHistoryLocked(e, a.decision.history)
+func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn time.Duration) {
+	q.setHistoryLocked(e, o.decision.history)
 
-	switch a.decision.action {
+	switch o.decision.action {
 	case actionPostpone:
 		q.stats.Postponed++
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRestore:
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
-		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
-		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
+		e.ensureExtra().suspects = o.suspects
+		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
+		q.retryLocked(e, e.attemptPriority(), o.endedAt.add(delay))
 	case actionDiscard:
-		q.discardLocked(a)
+		q.discardLocked(e, o)
 	}
 
-	if a.result.retryAfter > 0 {
-		e.extendHardBackoff(a.endedAt.add(a.result.retryAfter))
+	if o.result.retryAfter > 0 {
+		e.extendHardBackoff(o.endedAt.add(o.result.retryAfter))
 	}
 	if !e.dirty || q.phase != phaseOpen {
 		return 0
 	}
-	return a.endedAt.until(e.delays().notBefore())
+	return o.endedAt.until(e.delays().notBefore())
 }
 
 // discardCooldown is the minimum time between discarding an item and attempting
@@ -184,69 +263,17 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 const discardCooldown = time.Second
 
 // discardLocked gives up on the item of a failed attempt.
-func (q *RateLimitingQueue[T]) discardLocked(a *attempt[T]) {
-	e := a.entry
+func (q *RateLimitingQueue[T]) discardLocked(e *entry[T], o *outcome) {
 	q.stats.Discarded++
 
 	// An Add during the attempt is new work, so it survives the discard, and
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
-		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
-		e.extendHardBackoff(a.endedAt.add(delay))
+		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
+		e.extendHardBackoff(o.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {
-		e.extendHardBackoff(a.endedAt.add(discardCooldown))
+		e.extendHardBackoff(o.endedAt.add(discardCooldown))
 	}
 	forget(q.Limiter, e.item)
-}
-
-// requeueAfterLocked implements RequeueAfter.
-func (q *RateLimitingQueue[T]) requeueAfterLocked(a *attempt[T]) {
-	e := a.entry
-	if e.dirty {
-		return // the next attempt will decide when to run again
-	}
-	if a.result.requeueAfter <= 0 {
-		q.markUnfinishedLocked(e, 0)
-		return
-	}
-	if q.admitLocked(1) {
-		due := a.endedAt.add(a.result.requeueAfter)
-		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
-		q.timer.fireBy(due)
-	}
-}
-
-// A discardLog holds the items that were discarded and have not succeeded since.
-// It is guarded by the queue's mutex. The zero value is empty.
-type discardLog[T comparable] struct {
-	byItem  shrinkingMap[T, discard[T]]
-	lastSeq int
-}
-
-type discard[T comparable] struct {
-	failure Failure[T]
-	seq     int // order of completion
-}
-
-// update records the end of an attempt that was not canceled.
-func (l *discardLog[T]) update(a *attempt[T]) {
-	switch {
-	case a.succeeded():
-		l.byItem.delete(a.item)
-	case a.decision.action == actionDiscard:
-		l.lastSeq++
-		l.byItem.set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
-	}
-}
-
-// failures returns the last failure of each item, oldest first.
-func (l *discardLog[T]) failures() []Failure[T] {
-	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
-
-	var failures []Failure[T]
-	for _, d := range slices.SortedFunc(l.byItem.values(), bySeq) {
-		failures = append(failures, d.failure)
-	}
-	return failures
 }

@@ -3,11 +3,10 @@ package typedqueue
 import (
 	"iter"
 	"maps"
-	"slices"
 )
 
 // This file contains the containers that the queues use besides Heap and Set: a
-// linked list, a map that releases its memory, a free list, and a top-n filter.
+// linked list, a map that releases its memory, and a free list.
 
 // A list is an intrusive doubly linked list. Its elements are pointers to
 // structs that embed [links], so unlike container/list it never allocates. An
@@ -182,57 +181,4 @@ func (f *freeList[E]) put(e *E) {
 	if len(f.free) < maxFree {
 		f.free = append(f.free, e)
 	}
-}
-
-// A topN selects the n values that sort first, in O(n) memory. It collects 2n
-// values, drops the worse half, and repeats. Unlike a Heap, it does no ordering
-// work while all the values fit.
-type topN[E any] struct {
-	n       int
-	cmp     func(a, b E) int
-	kept    []E
-	trimmed bool // kept[:n] is sorted
-}
-
-func newTopN[E any](n int, cmp func(a, b E) int) *topN[E] {
-	return &topN[E]{n: n, cmp: cmp}
-}
-
-// reserve makes room for the selection from the given number of values.
-func (t *topN[E]) reserve(count int) {
-	t.kept = slices.Grow(t.kept, min(count, t.n))
-}
-
-// excludes reports whether v is already known not to be selected.
-func (t *topN[E]) excludes(v E) bool {
-	return t.trimmed && t.cmp(v, t.kept[t.n-1]) >= 0
-}
-
-func (t *topN[E]) add(v E) {
-	if t.excludes(v) {
-		return
-	}
-	t.kept = append(t.kept, v)
-	if len(t.kept)/2 == t.n {
-		t.trim()
-	}
-}
-
-func (t *topN[E]) trim() {
-	slices.SortFunc(t.kept, t.cmp)
-	t.kept = t.kept[:t.n]
-	t.trimmed = true
-}
-
-// values returns the selected values in unspecified order.
-func (t *topN[E]) values() []E {
-	if len(t.kept) > t.n {
-		t.trim()
-	}
-	return t.kept
-}
-
-// sorted returns the selected values in order.
-func (t *topN[E]) sorted() []E {
-	return slices.SortedFunc(slices.Values(t.values()), t.cmp)
 }

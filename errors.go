@@ -2,11 +2,9 @@ package typedqueue
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -126,12 +124,44 @@ func (e ItemErrors[T]) Unwrap() []error {
 
 func (e ItemErrors[T]) numErrors() int { return len(e.Unwrap()) }
 
+// anyItemErrors matches every instantiation of ItemErrors.
+type anyItemErrors interface {
+	error
+	numErrors() int
+}
+
+// extractItemErrors copies the contents of each ItemErrors in err to dst. It
+// returns the rest of err, which applies to the whole batch, and reports
+// whether it extracted anything.
+func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, rest error) {
+	if errs, ok := err.(ItemErrors[T]); ok {
+		for item, err := range errs {
+			dst[item] = joinErrors(dst[item], err)
+		}
+		return true, nil
+	}
+
+	for _, wrapped := range unwrapPlain(err) {
+		foundHere, restHere := extractItemErrors(dst, wrapped)
+		found = found || foundHere
+		rest = joinErrors(rest, restHere)
+	}
+	if !found {
+		return false, err // keep the wrapper and its message
+	}
+	return true, rest
+}
+
 // An IncompleteError describes the work that [Runner.RunUntilIdle] or
 // [Runner.RunWhile] did not finish.
 type IncompleteError[T comparable] struct {
 	// Failed holds the last failure of each item that was discarded and did not
 	// succeed later, in the order of those failures.
 	Failed []Failure[T]
+
+	// Omitted is the number of older failures that are missing from Failed.
+	// Only RunWhile omits any.
+	Omitted int
 
 	// Remaining holds the items that are still dirty or processing, in
 	// unspecified order. They are still in the queue.
@@ -145,7 +175,7 @@ type IncompleteError[T comparable] struct {
 
 // Error returns a summary whose length does not depend on the number of items.
 func (e *IncompleteError[T]) Error() string {
-	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed), len(e.Remaining))
+	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed)+e.Omitted, len(e.Remaining))
 	if len(e.Failed) > 0 {
 		first := e.Failed[0]
 		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describe(first.Item)), summarize(first.Err))
@@ -202,165 +232,6 @@ func (e *PanicError) Unwrap() error {
 	return err
 }
 
-// A result is a classified error. The zero value is a plain success.
-type result struct {
-	err                 error
-	kind                resultKind
-	panicked            bool          // err contains a PanicError
-	failedWhileStopping bool          // for resultInterrupted: err is more than a cancellation
-	hasItemErrors       bool          // err contains an ItemErrors
-	requeue             bool          // err contains a RequeueAfter
-	requeueAfter        time.Duration // the shortest RequeueAfter, if requeue is set
-	retryAfter          time.Duration // the longest RetryAfter, or zero
-}
-
-// A resultKind is the way an attempt ended. The constants are in order of
-// precedence: among joined errors, the greatest kind wins.
-type resultKind uint8
-
-const (
-	resultSuccess     resultKind = iota // nil or RequeueAfter
-	resultPostponed                     // RetryAfter
-	resultInterrupted                   // cut short because a Runner is stopping
-	resultFailure                       // an ordinary error or a panic
-	resultTerminal                      // Terminal
-)
-
-// defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
-// missing Retry-After header does not cause a busy loop.
-const defaultRetryAfter = time.Second
-
-// classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
-// err. It walks the error tree itself, because errors.As would look beneath the
-// outermost marker and would depend on the order of a join. It may panic if err
-// is a nil pointer.
-func classify(err error) result {
-	r := result{kind: resultFailure}
-	switch err := err.(type) {
-	case nil:
-		r.kind = resultSuccess
-	case *TerminalError:
-		r.kind = resultTerminal
-	case *RetryAfterError:
-		r = result{kind: resultPostponed, retryAfter: err.Delay}
-		if err.Delay <= 0 {
-			r.retryAfter = defaultRetryAfter
-		}
-	case *RequeueAfterError:
-		r = result{kind: resultSuccess, requeue: true, requeueAfter: err.Delay}
-	case *PanicError:
-		r.panicked = true
-	case anyItemErrors:
-		r.hasItemErrors = true
-
-		// An empty ItemErrors is a success. A struct that embeds one matches
-		// this case too, but is an error in its own right.
-		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
-			r.kind = resultSuccess
-		}
-	default:
-		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
-			r = classify(wrapped[0])
-			for _, other := range wrapped[1:] {
-				r = r.join(classify(other))
-			}
-		}
-	}
-	r.err = err
-	return r
-}
-
-// join combines two results that apply to the same attempt. It keeps r.err.
-func (r result) join(other result) result {
-	r.kind = max(r.kind, other.kind)
-	r.panicked = r.panicked || other.panicked
-	r.hasItemErrors = r.hasItemErrors || other.hasItemErrors
-	r.retryAfter = max(r.retryAfter, other.retryAfter)
-	if other.requeue && (!r.requeue || other.requeueAfter < r.requeueAfter) {
-		r.requeue = true
-		r.requeueAfter = other.requeueAfter
-	}
-	return r
-}
-
-// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
-// join. It returns nil if err has a meaning of its own, which hides theirs.
-func unwrapPlain(err error) []error {
-	var wrapped []error
-	switch err := err.(type) {
-	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
-		return nil
-	case interface{ Unwrap() error }:
-		wrapped = []error{err.Unwrap()}
-	case interface{ Unwrap() []error }:
-		wrapped = slices.Clone(err.Unwrap())
-	}
-	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
-}
-
-// anyItemErrors matches every instantiation of ItemErrors.
-type anyItemErrors interface {
-	error
-	numErrors() int
-}
-
-// extractItemErrors copies the contents of each ItemErrors in err to dst. It
-// returns the rest of err, which applies to the whole batch, and reports
-// whether it extracted anything.
-func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, rest error) {
-	if errs, ok := err.(ItemErrors[T]); ok {
-		for item, err := range errs {
-			dst[item] = joinErrors(dst[item], err)
-		}
-		return true, nil
-	}
-
-	for _, wrapped := range unwrapPlain(err) {
-		foundHere, restHere := extractItemErrors(dst, wrapped)
-		found = found || foundHere
-		rest = joinErrors(rest, restHere)
-	}
-	if !found {
-		return false, err // keep the wrapper and its message
-	}
-	return true, rest
-}
-
-// joinErrors is like errors.Join but returns a sole error unchanged.
-func joinErrors(a, b error) error {
-	if a == nil || b == nil {
-		return cmp.Or(a, b)
-	}
-	return errors.Join(a, b)
-}
-
-// maskedErr returns r.err in a form that another queue treats as an
-// ordinary failure. An error that already is one is returned unchanged.
-func (r result) maskedErr() error {
-	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.hasItemErrors {
-		return &maskedError{r.err}
-	}
-	return r.err
-}
-
-// mask is like maskedErr for an error that has not been classified.
-func mask(err error) error {
-	return classify(err).maskedErr()
-}
-
-// A markerMask is an error that counts as an ordinary failure whatever it
-// wraps, because another queue has already obeyed the markers inside it.
-type markerMask interface {
-	masksMarkers()
-}
-
-// A maskedError wraps an error whose markers a queue has already obeyed.
-// errors.Is and errors.As see through it, but classify does not.
-type maskedError struct{ error }
-
-func (e *maskedError) Unwrap() error { return e.error }
-func (e *maskedError) masksMarkers() {}
-
 // catchPanic calls f. It returns a *PanicError if f panics, and nil otherwise.
 func catchPanic(f func()) (err error) {
 	defer recoverTo(&err)
@@ -410,28 +281,43 @@ func runWithGoexitCleanup(f, cleanup func()) {
 	returned = true
 }
 
-// checkKey panics if key cannot be used as a map key. A NaN could be inserted
-// but never found again. An interface value that holds a slice, map or function
-// makes the comparison itself panic.
-func checkKey[K comparable](key K) {
-	if key != key {
-		panic("typedqueue: item or key is not equal to itself (NaN)")
+// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
+// join. It returns nil if err has a meaning of its own, which hides theirs.
+func unwrapPlain(err error) []error {
+	var wrapped []error
+	switch err := err.(type) {
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
+		return nil
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		wrapped = slices.Clone(err.Unwrap())
 	}
+	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
 }
 
-// checkContext panics if ctx is nil.
-func checkContext(ctx context.Context) {
-	if ctx == nil {
-		panic("typedqueue: nil context")
+// joinErrors is like errors.Join but returns a sole error unchanged.
+func joinErrors(a, b error) error {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
 	}
+	return errors.Join(a, b)
 }
 
-// keyOf returns keyFunc(obj), and panics if that is not a valid key.
-func keyOf[K comparable, V any](keyFunc func(V) K, obj V) K {
-	if keyFunc == nil {
-		panic("typedqueue: no key function; use NewFIFO, NewDeltaFIFO or NewStore")
-	}
-	key := keyFunc(obj)
-	checkKey(key)
-	return key
+// mask returns err in a form that another queue treats as an ordinary failure.
+func mask(err error) error {
+	return classify(err).maskedErr()
 }
+
+// A markerMask is an error that counts as an ordinary failure whatever it
+// wraps, because another queue has already obeyed the markers inside it.
+type markerMask interface {
+	masksMarkers()
+}
+
+// A maskedError wraps an error whose markers a queue has already obeyed.
+// errors.Is and errors.As see through it, but classify does not.
+type maskedError struct{ error }
+
+func (e *maskedError) Unwrap() error { return e.error }
+func (e *maskedError) masksMarkers() {}

@@ -21,8 +21,9 @@ type lifecycle struct {
 	// waiting, so each drain notes this count and stops when it changes.
 	shutDownCalls int
 
-	finishers int // calls to startFinishing that are in effect
-	flushers  int // calls to startFlushing that are in effect
+	// These count the callers that are waiting for the end of the work.
+	finishers int // suspend RequeueAfter and BatchWait; see startFinishing
+	flushers  int // also suspend Debounce; see startFlushing
 
 	idleWaiters     waitList // goroutines waiting for the queue to be idle
 	shutDownWaiters waitList // goroutines waiting for phaseOpen to end
@@ -159,6 +160,13 @@ func (q *Queue[T]) ShuttingDown() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.phase != phaseOpen
+}
+
+// waitShutDown blocks until the queue is shut down or ctx is done.
+func (q *Queue[T]) waitShutDown(ctx context.Context) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
 }
 
 // shutDownLocked advances the queue to at least phase p.

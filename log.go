@@ -42,6 +42,8 @@ const (
 	logBurst    = 20               // lines per message before the limit applies
 	logInterval = 10 * time.Second // between further lines, and between summaries
 
+	slowThreshold = time.Minute // how long an operation may take before it is logged
+
 	maxItemsPerWarning = 10
 	maxItemsPerSummary = 100
 
@@ -135,19 +137,19 @@ func (l *runLog) flushDiscardsLocked() {
 
 // logAttempts logs the settled attempts that deserve it. An error that applies
 // to a whole batch is logged once per message, not once per item.
-func logAttempts[T comparable](l *runLog, batch []attempt[T]) {
+func logAttempts[T comparable](l *runLog, attempts []attempt[T]) {
 	var batchLines []logLine[T]
-	for i := range batch {
-		a := &batch[i]
+	for i := range attempts {
+		a := &attempts[i]
 		level, msg, ok := a.logMessage()
 		if !ok || !l.logger.Enabled(l.ctx, level) {
 			continue
 		}
 
-		line := logLine[T]{level: level, msg: msg, first: a, items: []T{a.item}}
+		line := logLine[T]{level: level, msg: msg, outcome: a.outcome, items: []T{a.item}}
 		j := slices.IndexFunc(batchLines, func(other logLine[T]) bool { return other.msg == msg })
 		switch {
-		case !a.batchWide:
+		case !a.outcome.batchWide:
 			line.writeTo(l)
 		case j >= 0:
 			batchLines[j].items = append(batchLines[j].items, a.item)
@@ -165,17 +167,18 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 	if a.succeeded() {
 		return 0, "", false
 	}
-	d := a.decision
+	o := a.outcome
+	d := o.decision
 	switch {
 	case d.action == actionDiscard:
 		return slog.LevelError, msgDiscarded, true
-	case a.result.panicked:
+	case o.result.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
-	case d.action == actionRetry && (isPowerOfTwo(d.streak) || a.stopping):
+	case d.action == actionRetry && (isPowerOfTwo(d.streak) || o.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case d.action == actionPostpone && isPowerOfTwo(d.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case d.action == actionRestore && a.result.failedWhileStopping:
+	case d.action == actionRestore && o.result.failedWhileStopping:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -187,10 +190,10 @@ func isPowerOfTwo(n int) bool {
 
 // A logLine describes one or more attempts that have the same error.
 type logLine[T comparable] struct {
-	level slog.Level
-	msg   string
-	first *attempt[T]
-	items []T
+	level   slog.Level
+	msg     string
+	outcome *outcome // of the first item
+	items   []T
 }
 
 func (line logLine[T]) writeTo(l *runLog) {
@@ -198,7 +201,7 @@ func (line logLine[T]) writeTo(l *runLog) {
 	case l.allow(line.level, line.msg):
 		l.logger.Log(l.ctx, line.level, line.msg, line.args()...)
 	case line.msg == msgDiscarded:
-		err := summarize(line.first.result.err)
+		err := summarize(line.outcome.result.err)
 		for _, item := range line.items {
 			l.deferDiscard(describeHeld(item), err)
 		}
@@ -219,24 +222,24 @@ func (line logLine[T]) args() []any {
 		args = []any{"count", len(line.items), "items", names}
 	}
 
-	a := line.first
-	args = append(args, "err", a.result.err)
-	if a.decision.streak > 0 {
-		args = append(args, "attempt", a.decision.streak)
+	o := line.outcome
+	args = append(args, "err", o.result.err)
+	if o.decision.streak > 0 {
+		args = append(args, "attempt", o.decision.streak)
 	}
-	if a.retryIn > 0 {
-		args = append(args, "retryIn", a.retryIn)
+	if o.retryIn > 0 {
+		args = append(args, "retryIn", o.retryIn)
 	}
 	return args
 }
 
 // logStrayErrors logs the errors for items that are not in the batch. They
 // suggest that the items they were meant for are being counted as successes.
-func logStrayErrors[T comparable](l *runLog, batch []attempt[T], errs ItemErrors[T]) {
+func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErrors[T]) {
 	if len(errs) == 0 {
 		return
 	}
-	items := SetOf(itemsOf(batch)...)
+	items := SetOf(itemsOf(attempts)...)
 	for item, err := range errs {
 		if err != nil && !items.Contains(item) {
 			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
@@ -325,73 +328,4 @@ func hasPointers(v reflect.Value) bool {
 		}
 	}
 	return false
-}
-
-// A watchdog finds the calls of a run that take longer than slowThreshold. It
-// samples them, so a call needs no clock reading, timer or lock of its own. It
-// does not tick while the workers are idle.
-type watchdog[T comparable] struct {
-	workers []*worker[T]
-	timer   *time.Timer
-
-	mu    *sync.Mutex // the queue's; guards armed and each worker's slowAfter
-	armed bool        // timer is set
-}
-
-const (
-	// slowThreshold is how long an operation may take before it is logged.
-	slowThreshold = time.Minute
-
-	// sampleInterval is how often a watchdog looks at the calls in flight. It
-	// notices a slow call up to two intervals late, and never early.
-	sampleInterval = 500 * time.Millisecond
-)
-
-func newWatchdog[T comparable](q *Queue[T]) *watchdog[T] {
-	return &watchdog[T]{mu: &q.mu, timer: time.NewTimer(sampleInterval), armed: true}
-}
-
-// run logs the first item of each slow call, until ctx is done.
-func (d *watchdog[T]) run(ctx context.Context, l *runLog) {
-	for {
-		select {
-		case <-d.timer.C:
-			for _, item := range d.sample() {
-				l.log(slog.LevelWarn, "typedqueue: attempt is still running",
-					"item", describe(item), "after", slowThreshold)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// sample returns the first item of each call that has become slow.
-func (d *watchdog[T]) sample() (slow []T) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	d.armed = false
-	t := now()
-	for _, w := range d.workers {
-		switch {
-		case len(w.batch) == 0 || w.slowAfter == never:
-			continue
-		case w.slowAfter == 0:
-			w.slowAfter = t.add(slowThreshold)
-		case w.slowAfter < t:
-			w.slowAfter = never
-			slow = append(slow, w.batch[0].item)
-		}
-		d.armLocked()
-	}
-	return slow
-}
-
-// armLocked ensures that there will be another sample.
-func (d *watchdog[T]) armLocked() {
-	if !d.armed {
-		d.armed = true
-		d.timer.Reset(sampleInterval)
-	}
 }

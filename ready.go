@@ -190,12 +190,13 @@ type priorityQueue[E ranked[E]] struct {
 // urgent work only about 6% of the throughput.
 const starvationInterval = 16
 
-// loadHandicap returns how many pushes an element with the given load must wait
-// before it starts to age. Otherwise the protection from starvation would give
-// one worker after another to a group of slow items, which is always the
-// oldest. The handicap is small for a group with one hung attempt, and grows
-// quadratically for one that holds several workers. Beyond that it grows
-// linearly, since a single batch can make for a high load.
+// loadHandicap returns the number of pushes by which an element with the given
+// load counts as younger than it is.
+//
+// A group of slow items is usually the oldest, so without a handicap the rule
+// against starvation would give it one worker after another. The handicap grows
+// quadratically, to hold back a group with many workers but not one with a single
+// hung attempt. It turns linear at high loads, which one large batch can cause.
 func loadHandicap(load int) uint64 {
 	const (
 		base       = 256

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,15 +49,13 @@ type Runner[T comparable] struct {
 	// are ready, up to BatchSize, and may keep or modify the slice.
 	//
 	// To report a result per item, return an [ItemErrors]. Any other error
-	// applies to every item of the batch. One bad item may be the cause, so
-	// after an ordinary error or a panic the batch is bisected: its items are
-	// retried in batches of half the size, and alone for their last attempt.
-	// Unless MaxAttempts is one, such an error discards only an item that was
-	// alone, even if that takes one attempt more. While the retries succeed,
-	// their batches grow again.
+	// applies to every item of the batch. If the backend is down, return
+	// [RetryAfter], which keeps the batch whole and counts no failure.
 	//
-	// If the backend is down, return [RetryAfter], which keeps the batch whole
-	// and does not count toward MaxAttempts.
+	// After an ordinary error or a panic, the batch is bisected to find a bad
+	// item: its items are retried in batches of half the size. If MaxAttempts
+	// is above one, an item is always tried alone before such an error discards
+	// it. In rare cases that takes an extra attempt.
 	ProcessBatch func(context.Context, []T) error
 
 	// BatchSize is the maximum number of items in a batch. It must be positive
@@ -102,8 +101,8 @@ type Runner[T comparable] struct {
 	// RateLimit, if non-nil, limits the rate of calls across all workers. Each
 	// call takes one token, whether it is a first attempt, a retry or a batch.
 	// Items stay in the queue until the token is available, and the wait does
-	// not count toward Timeout. A raised limit takes effect within a second if
-	// the limiter is not shared, and any other change after the next call.
+	// not count toward Timeout. The limit may be changed during a run. Raising
+	// it also shortens the current wait, unless others are waiting for tokens.
 	//
 	// Timers are only precise to about a millisecond, so above 100 calls per
 	// second, use a burst of at least a hundredth of the rate.
@@ -127,10 +126,9 @@ type Runner[T comparable] struct {
 	// period, and calls that run for more than a minute. Use [slog.Logger.With]
 	// to name the queue. If nil, [slog.Default] is used.
 	//
-	// A run logs each kind of message 20 times in a burst, and then once in ten
-	// seconds, along with a count of what it has suppressed. Discarded items
-	// are never suppressed, but may be named up to ten seconds late, 100 to a
-	// line.
+	// Each kind of message is rate limited, and the number of suppressed lines
+	// is logged. Every discarded item is still named, if necessary in a summary
+	// that follows within seconds.
 	//
 	// Pointers in an item are logged as addresses, since their targets may be
 	// in use. To name such an item in failures and discards, give it a String
@@ -165,12 +163,14 @@ type Runner[T comparable] struct {
 // Process and ProcessBatch are set, a count is negative, or RateLimit has a
 // zero rate or burst.
 func (r *Runner[T]) Run(ctx context.Context) error {
-	p := newPool(ctx, r)
+	checkContext(ctx)
+	r.checkConfig()
+
+	p := startPool(ctx, r, nil)
 	defer p.cancelRun(nil)
 
-	p.start()
-	p.awaitShutDown(p.dequeueCtx)
-	p.finish()
+	p.config.Queue.waitShutDown(p.runCtx)
+	p.wait()
 	return mask(context.Cause(p.runCtx))
 }
 
@@ -183,15 +183,15 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 // the queue and do not count as unfinished. Nor do additions that were rejected
 // after a shutdown, which count in [Stats.Rejected].
 func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
-	p := newPool(ctx, r)
-	defer p.cancelRun(nil)
+	checkContext(ctx)
+	r.checkConfig()
 
 	stopFinishing := r.Queue.startFinishing()
 	defer stopFinishing()
+	p := startPool(ctx, r, newDiscardLog[T](math.MaxInt))
+	defer p.cancelRun(nil)
 
-	p.discards = new(discardLog[T])
-	p.start()
-	p.finish()
+	p.wait()
 	return p.incompleteError(nil)
 }
 
@@ -208,23 +208,27 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 // or the queue is shut down. RunWhile then waits for produce, and reports the
 // work as incomplete whatever produce returns.
 //
-// RunWhile keeps a [Failure] for each discarded item until it returns. It
-// panics as Run does, or if produce is nil.
+// A service may run for months, so the error lists only the last 10,000
+// discarded items. To see all of them, set OnFailure.
+//
+// RunWhile panics as Run does, or if produce is nil.
 func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) error) error {
 	if produce == nil {
 		panic("typedqueue: nil produce function")
 	}
-	p := newPool(ctx, r)
+	checkContext(ctx)
+	r.checkConfig()
+
+	const maxFailures = 10_000
+	p := startPool(ctx, r, newDiscardLog[T](maxFailures))
 	defer p.cancelRun(nil)
 
-	p.discards = new(discardLog[T])
-	p.start()
 	inputErr := p.runProducer(produce)
 	if p.runCtx.Err() == nil {
 		stopFlushing := p.config.Queue.startFlushing()
 		defer stopFlushing()
 	}
-	p.finish()
+	p.wait()
 	return p.incompleteError(inputErr)
 }
 
@@ -289,29 +293,35 @@ func (r *Runner[T]) checkConfig() {
 	r.Queue.checkConfig()
 }
 
-// A pool is the state of one run. It starts and stops the informers and the
-// workers; worker.go describes what those do with an item. A run ends in one of
-// three ways:
+// withDefaults returns a copy of r with its optional fields filled in.
+func (r *Runner[T]) withDefaults() Runner[T] {
+	config := *r
+	config.Workers = max(r.Workers, 1)
+	config.Logger = cmp.Or(r.Logger, slog.Default())
+	if r.Process != nil {
+		config.BatchSize = 1
+		config.BatchWait = 0
+	}
+	return config
+}
+
+// A pool starts and stops the goroutines of one run: its informers and its
+// workers. A run ends in one of three ways:
 //
-//   - The work is over. awaitIdle cancels dequeueCtx and the workers exit.
-//   - The caller cancels runCtx, and thereby dequeueCtx. Each worker exits when
-//     its call returns. callCtx is canceled after the grace period.
+//   - The work is over. The dispatcher stops, and the workers exit.
+//   - The caller cancels runCtx, which also stops the dispatcher. Each worker
+//     exits when its call returns. callCtx is canceled after the grace period.
 //   - Something fails, such as an informer, and calls abort. That cancels runCtx
 //     with the same effect.
 type pool[T comparable] struct {
-	config   Runner[T]      // a copy, with defaults filled in
-	discards *discardLog[T] // nil for Run
-	log      *runLog
-	watchdog *watchdog[T]
+	config     Runner[T] // a copy, with defaults filled in
+	dispatcher *dispatcher[T]
+	log        *runLog
 
 	// runCtx is done when the caller cancels the run or the pool aborts it.
 	runCtx    context.Context
 	cancelRun context.CancelCauseFunc
-
-	// dequeueCtx is done when no more attempts may start, because runCtx is done
-	// or the queue has nothing more for this run.
-	dequeueCtx    context.Context
-	stopDequeuing context.CancelFunc
+	abortOnce sync.Once
 
 	// callCtx is passed to the calls. It is done GracePeriod after runCtx.
 	callCtx     context.Context
@@ -328,68 +338,51 @@ type pool[T comparable] struct {
 	workers        sync.WaitGroup
 	background     sync.WaitGroup // all other goroutines
 	stopBackground context.CancelFunc
-	abortOnce      sync.Once
 
 	synced atomic.Bool // config.Informers have synced
 	resume func()      // ends the pause for that sync
 
-	// The queue's mutex guards these.
-	delivered    bool // an attempt has started
-	clearedCalls int  // successful retries of suspects since a batch last failed
-
-	// These describe how the run ended. They may be read after finish.
+	// These describe how the run ended. They may be read after wait.
 	endedIdle     bool
 	endedUnsynced bool
 	abortErr      error
 }
 
-func newPool[T comparable](ctx context.Context, r *Runner[T]) *pool[T] {
-	checkContext(ctx)
-	r.checkConfig()
-
+// startPool starts a run of r, which records its discards in discards unless
+// that is nil. The caller must call wait and then cancelRun.
+func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discardLog[T]) *pool[T] {
 	p := &pool[T]{
-		config:     *r,
-		watchdog:   newWatchdog(&r.Queue.Queue),
+		config:     r.withDefaults(),
 		errTimeout: fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
 		paceSem:    make(chan struct{}, 1),
 	}
-	p.config.Workers = max(r.Workers, 1)
-	p.config.Logger = cmp.Or(r.Logger, slog.Default())
-	if r.Process != nil {
-		p.config.BatchSize = 1
-		p.config.BatchWait = 0
-	}
-
 	p.runCtx, p.cancelRun = context.WithCancelCause(ctx)
-	p.dequeueCtx, p.stopDequeuing = context.WithCancel(p.runCtx)
-	p.callCtx, p.cancelCalls = context.WithCancelCause(context.WithoutCancel(ctx))
-	p.log = newRunLog(context.WithoutCancel(ctx), p.config.Logger)
+	p.dispatcher = newDispatcher(p.runCtx, &p.config, discards)
+
+	// Everything else outlives runCtx, because calls in flight may need it.
+	detached := context.WithoutCancel(ctx)
+	p.log = newRunLog(detached, p.config.Logger)
+	p.callCtx, p.cancelCalls = context.WithCancelCause(detached)
+	backgroundCtx, stopBackground := context.WithCancel(detached)
+	p.stopBackground = stopBackground
+
+	p.resume = p.startInformers(backgroundCtx)
+	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
+	p.background.Go(func() { p.logSlowCalls(backgroundCtx) })
+	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
+	for _, b := range p.dispatcher.batches {
+		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, batch: b}
+		p.workers.Go(func() { runWithGoexitCleanup(w.run, w.handleGoexit) })
+	}
 	return p
 }
 
-// start starts the informers and workers. The caller must then call finish.
-func (p *pool[T]) start() {
-	// Background tasks outlive runCtx, because calls in flight may need them.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(p.runCtx))
-	p.stopBackground = cancel
-	p.resume = p.startInformers(ctx)
-
-	for range p.config.Workers {
-		w := &worker[T]{pool: p, config: &p.config, queue: p.config.Queue}
-		p.watchdog.workers = append(p.watchdog.workers, w)
-		p.workers.Go(w.run)
-	}
-	p.background.Go(p.wakeWorkersAtEnd)
-	p.background.Go(func() { p.watchdog.run(ctx, p.log) })
-	p.background.Go(func() { p.cancelCallsAfterGracePeriod(ctx) })
-}
-
-// finish blocks until the work is over or the run is canceled. It then stops
-// the workers and, after them, the informers.
-func (p *pool[T]) finish() {
-	p.awaitIdle()
+// wait blocks until the work is over or the run is canceled. It then stops the
+// workers and, after them, the informers.
+func (p *pool[T]) wait() {
+	p.endedIdle = p.dispatcher.stopWhenIdle(p.synced.Load)
 	p.workers.Wait()
-	p.endedUnsynced = p.awaitingSync()
+	p.endedUnsynced = p.dispatcher.awaitingSync()
 
 	p.stopBackground()
 	p.background.Wait()
@@ -402,52 +395,59 @@ func (p *pool[T]) finish() {
 	p.log.flush()
 }
 
-// awaitShutDown blocks until the queue is shut down or ctx is done.
-func (p *pool[T]) awaitShutDown(ctx context.Context) {
-	q := p.config.Queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
+// abort ends the run because of err. Only the first call has an effect.
+func (p *pool[T]) abort(err error) {
+	p.abortOnce.Do(func() {
+		p.abortErr = err
+		p.cancelRun(err)
+	})
 }
 
-// awaitIdle blocks until the work is over or the run is canceled, and then
-// tells the workers to exit.
-func (p *pool[T]) awaitIdle() {
-	q := p.config.Queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
+// incompleteError returns the result of RunUntilIdle or RunWhile. inputErr is
+// why the input was cut short, if it was.
+func (p *pool[T]) incompleteError(inputErr error) error {
+	discards := p.dispatcher.discards
+	e := &IncompleteError[T]{Failed: discards.takeAll(), Omitted: discards.omitted, Cause: p.abortErr}
 
-	finished := func() bool {
-		// ShutDown ends the wait for a sync, which may never come. In contrast,
-		// the caller of ShutDownWithDrain needs the workers to stay.
-		abandoned := q.shutDownCalls > 0 && !p.synced.Load()
-		return q.idleLocked() || q.phase == phaseDrained || abandoned
+	// Items that were added after the queue became idle belong to the next run.
+	if !p.endedIdle {
+		e.Remaining = p.config.Queue.Remaining()
+
+		// Before the initial sync, an empty queue does not mean there is no work.
+		if len(e.Remaining) > 0 || p.endedUnsynced {
+			e.Cause = cmp.Or(p.abortErr, context.Cause(p.runCtx), ErrShutDown)
+		}
 	}
-	q.idleWaiters.waitUntil(p.dequeueCtx, &q.mu, finished)
+	if errors.Is(inputErr, e.Cause) {
+		e.Cause = inputErr
+	} else {
+		e.Cause = joinErrors(inputErr, e.Cause)
+	}
 
-	// The queue is still locked, so no worker can take an item that is added
-	// after it became idle.
-	p.stopDequeuing()
-	p.endedIdle = q.phase == phaseOpen && q.idleLocked()
-}
-
-// wakeWorkersAtEnd makes the waiting workers notice that dequeueCtx is done.
-func (p *pool[T]) wakeWorkersAtEnd() {
-	<-p.dequeueCtx.Done()
-
-	q := p.config.Queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.getters.broadcast()
+	if len(e.Failed) == 0 && e.Omitted == 0 && e.Cause == nil {
+		return nil
+	}
+	return e
 }
 
 // runProducer calls produce, and returns an error unless it ran to completion.
 func (p *pool[T]) runProducer(produce func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(p.runCtx)
 	defer cancel(nil)
+	returned := make(chan struct{})
+	defer close(returned)
+
 	p.background.Go(func() {
-		p.awaitShutDown(ctx)
+		p.config.Queue.waitShutDown(ctx)
 		cancel(ErrShutDown)
+
+		// A producer that is blocked in a read would hang the program silently.
+		const patience = 5 * time.Second
+		select {
+		case <-returned:
+		case <-time.After(patience):
+			p.log.log(slog.LevelWarn, "typedqueue: still waiting for the canceled producer to return")
+		}
 	})
 
 	err := callIsolated(func() error { return produce(ctx) })
@@ -458,14 +458,6 @@ func (p *pool[T]) runProducer(produce func(context.Context) error) error {
 		return context.Cause(ctx)
 	}
 	return err
-}
-
-// abort ends the run because of err. Only the first call has an effect.
-func (p *pool[T]) abort(err error) {
-	p.abortOnce.Do(func() {
-		p.abortErr = err
-		p.cancelRun(err)
-	})
 }
 
 // cancelCallsAfterGracePeriod cancels callCtx GracePeriod after runCtx is done,
@@ -480,6 +472,21 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
 	p.cancelCalls(mask(context.Cause(p.runCtx)))
+}
+
+// logSlowCalls logs each call that exceeds slowThreshold, until ctx is done.
+func (p *pool[T]) logSlowCalls(ctx context.Context) {
+	for {
+		select {
+		case <-p.dispatcher.sampler.C:
+			for _, item := range p.dispatcher.slowItems() {
+				p.log.log(slog.LevelWarn, "typedqueue: attempt is still running",
+					"item", describe(item), "after", slowThreshold)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // startInformers runs the informers until ctx is done. It pauses the queue until
@@ -529,8 +536,11 @@ func runInformer(ctx context.Context, informer Runnable) error {
 // still reports the failure of its previous run, so awaitSync asks again for a
 // while. If the failure is that of this run, runInformer reports it at once.
 func awaitSync(ctx context.Context, informer Runnable) error {
-	const retryInterval = 10 * time.Millisecond
-	deadline := now().add(slowThreshold)
+	const (
+		retryInterval = 10 * time.Millisecond
+		startTimeout  = time.Minute
+	)
+	deadline := now().add(startTimeout)
 	for {
 		err := informer.WaitSynced(ctx)
 		mayBeStale := errors.Is(err, errInformerFailed) && now() < deadline
@@ -544,19 +554,10 @@ func awaitSync(ctx context.Context, informer Runnable) error {
 // own informers have synced. An informer that feeds the queue but was never
 // started would otherwise stall the program without a trace.
 func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
-	if sleep(ctx, slowThreshold) && p.awaitingSync() {
+	if sleep(ctx, slowThreshold) && p.dispatcher.awaitingSync() {
 		p.log.log(slog.LevelWarn,
 			"typedqueue: queue is still paused, perhaps by an informer that is not in Runner.Informers")
 	}
-}
-
-// awaitingSync reports whether the queue is paused and has delivered nothing to
-// this run, as it is until every informer that feeds it has synced.
-func (p *pool[T]) awaitingSync() bool {
-	q := p.config.Queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.pauses > 0 && !p.delivered
 }
 
 // goSupervised runs task in the background, and aborts the run if it fails.
@@ -566,30 +567,4 @@ func (p *pool[T]) goSupervised(task func() error) {
 			p.abort(err)
 		}
 	})
-}
-
-// incompleteError returns the result of RunUntilIdle or RunWhile. inputErr is
-// why the input was cut short, if it was.
-func (p *pool[T]) incompleteError(inputErr error) error {
-	e := &IncompleteError[T]{Failed: p.discards.failures(), Cause: p.abortErr}
-
-	// Items that were added after the queue became idle belong to the next run.
-	if !p.endedIdle {
-		e.Remaining = p.config.Queue.Remaining()
-
-		// Before the initial sync, an empty queue does not mean there is no work.
-		if len(e.Remaining) > 0 || p.endedUnsynced {
-			e.Cause = cmp.Or(p.abortErr, context.Cause(p.runCtx), ErrShutDown)
-		}
-	}
-	if errors.Is(inputErr, e.Cause) {
-		e.Cause = inputErr
-	} else {
-		e.Cause = joinErrors(inputErr, e.Cause)
-	}
-
-	if len(e.Failed) == 0 && e.Cause == nil {
-		return nil
-	}
-	return e
 }

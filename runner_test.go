@@ -844,6 +844,35 @@ func TestRunWhileCancelsAndWaitsForProduceIfRunEndsEarly(t *testing.T) {
 	}
 }
 
+func TestRunWhileKeepsOnlyTheLatestFailures(t *testing.T) {
+	r := newTestRunner(numberedItems(10_003)...)
+	r.Process = alwaysReturn[int](Terminal(errTest))
+
+	err := r.RunWhile(t.Context(), func(context.Context) error { return nil })
+	var got *IncompleteError[int]
+	if !errors.As(err, &got) {
+		t.Fatalf("RunWhile() = %v, want an IncompleteError", err)
+	}
+	checkEqual(t, "len(Failed)", len(got.Failed), 10_000)
+	checkEqual(t, "Omitted", got.Omitted, 3)
+	checkEqual(t, "oldest failed item", got.Failed[0].Item, 3)
+}
+
+func TestRunWhileLogsProducerThatIgnoresCancellation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[int]()
+		r.Process = alwaysReturn[int](nil)
+		log := recordRunnerLog(r)
+
+		r.RunWhile(stopAfter(t, time.Second), func(context.Context) error {
+			time.Sleep(time.Hour)
+			return nil
+		})
+		want := []string{`level=WARN msg="typedqueue: still waiting for the canceled producer to return"`}
+		checkEqual(t, "log", log.lines(), want)
+	})
+}
+
 func TestRunWhileReportsBothProduceErrorAndHardStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestRunner("a")

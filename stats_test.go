@@ -321,7 +321,7 @@ func TestSnapshotNIsPrefixOfSnapshot(t *testing.T) {
 }
 
 func TestSnapshotNFindsMostFailuresWhileQueueChanges(t *testing.T) {
-	const numItems = 3 * entriesPerYield
+	const numItems = 3 * snapshotChunk
 	q := RateLimitingQueue[int]{Limiter: fixedBackoff[int](time.Hour)}
 	defer q.ShutDown()
 	q.Add(0)

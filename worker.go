@@ -7,142 +7,51 @@ import (
 	"time"
 )
 
-// A worker takes each item through five steps, which correspond to those of a
-// hand-written worker loop:
-//
-//	start    Get
-//	process  call Process, and classify its error
-//	settle   Forget or AddRateLimited; see attempt.go
-//	report   log, and call OnDone and OnFailure
-//	release  Done
-//
-// The worker holds the item throughout, so no other worker can be using it
-// during the report. Usually there is nothing to report, and the worker settles,
-// releases and starts the next item in one critical section.
-
 // A worker is one goroutine of a pool. It treats a call to Process as a batch
 // of one.
 type worker[T comparable] struct {
-	pool   *pool[T]
-	config *Runner[T]
-	queue  *RateLimitingQueue[T]
-	waiter waiter // the worker's place among the queue's getters
-
-	// batch holds the attempts in flight, of which the first numSettled have
-	// been settled. It is resized only with the queue locked, because the
-	// watchdog reads it.
-	batch      []attempt[T]
-	numSettled int
-
-	// slowAfter is when batch becomes slow. It is zero until the watchdog has
-	// seen the batch, and never once it has logged it. The queue's mutex
-	// guards it.
-	slowAfter instant
+	pool       *pool[T]
+	config     *Runner[T]
+	dispatcher *dispatcher[T]
+	batch      *batch[T]
 }
 
-// run processes items until the run ends.
+// run processes items until the run ends. It is the loop that a user of the
+// queue would write by hand, with a [dispatcher] in place of Get, Forget,
+// AddRateLimited and Done.
 func (w *worker[T]) run() {
-	w.waiter.cond.L = &w.queue.mu
-	runWithGoexitCleanup(w.loop, w.handleGoexit)
-}
+	for w.completeAndStart() {
+		w.process(w.batch.attempts)
 
-func (w *worker[T]) loop() {
-	for w.next() {
-		w.process(w.batch)
+		// A report needs to know what the queue made of the results. It comes
+		// before the items are released, so that no other worker can have them.
 		if w.needsReport() {
-			w.settle()
+			w.dispatcher.settle(w.batch)
 			w.report()
 		}
 	}
 }
 
-// next releases the current batch, if any, and blocks until it has started
-// another. It reports false if the run is over.
-func (w *worker[T]) next() bool {
+// completeAndStart completes the previous batch, if any, and blocks until it has
+// started another. It reports false if the run is over.
+func (w *worker[T]) completeAndStart() bool {
 	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
-		w.release()
+		w.dispatcher.complete(w.batch)
 		return w.startPaced()
 	}
-
-	w.queue.mu.Lock()
-	defer w.queue.mu.Unlock()
-
-	w.releaseLocked()
-	if !w.waitReadyLocked() {
-		return false
-	}
-	w.startLocked()
-	return true
+	return w.dispatcher.completeAndStart(w.batch)
 }
 
-// waitReadyLocked blocks until an item is ready, releasing the mutex while it
-// waits. It reports false if the run is over.
-//
-// Unlike Get, it keeps waiting after a shutdown, because an item that is still
-// processing elsewhere may become ready again.
-func (w *worker[T]) waitReadyLocked() bool {
-	q := w.queue
-	for w.pool.dequeueCtx.Err() == nil {
-		if q.canGetLocked() {
-			return true
-		}
-
-		// Watching the context on each wait would be costly, so the pool wakes
-		// all getters when it is done.
-		q.getters.add(&w.waiter)
-		w.waiter.cond.Wait()
-	}
-	return false
-}
-
-// startLocked starts attempts on ready items until the batch is full. An item
-// that is being bisected lowers the size of any batch that it joins. The caller
-// must have checked canGetLocked.
-func (w *worker[T]) startLocked() {
-	q := w.queue
-	size := w.config.BatchSize
-	for {
-		e, waited := q.getLocked()
-		e.runnerOwned = true
-		w.batch = append(w.batch, attempt[T]{item: e.item, entry: e, waited: waited})
-
-		size = min(size, w.batchLimitLocked(e))
-		n := len(w.batch)
-		if n == size || !q.canGetLocked() || w.batchLimitLocked(q.ready.peek()) <= n {
-			break
-		}
-	}
-
-	w.slowAfter = 0
-	w.pool.delivered = true
-	w.pool.watchdog.armLocked()
-}
-
-// batchLimitLocked returns the size of the largest batch that e may be part of.
-func (w *worker[T]) batchLimitLocked(e *entry[T]) int {
-	maxAttempts := w.config.MaxAttempts
-	switch {
-	case e.suspects() == 0:
-		return w.config.BatchSize
-	case maxAttempts != noMaxAttempts && e.history().failures >= maxAttempts-1:
-		return 1 // this attempt is the last
-	default:
-		// An outage bisects every batch down to single items. If suspects then
-		// succeed call after call, they were not to blame, so let batches grow.
-		return max((e.suspects()+1)/2, w.pool.clearedCalls/2)
-	}
-}
-
-// process makes one call for batch. If the call returns an error or panics,
+// process makes one call for a batch. If the call returns an error or panics,
 // process records that in the attempts, whose results are otherwise successes.
-func (w *worker[T]) process(batch []attempt[T]) {
-	if onGet := w.queue.OnGet; onGet != nil {
-		for _, a := range batch {
+func (w *worker[T]) process(attempts []attempt[T]) {
+	if onGet := w.config.Queue.OnGet; onGet != nil {
+		for _, a := range attempts {
 			onGet(a.item, a.waited)
 		}
 	}
 	if w.pool.runCtx.Err() != nil {
-		markInterrupted(batch)
+		markInterrupted(attempts)
 		return
 	}
 
@@ -153,57 +62,59 @@ func (w *worker[T]) process(batch []attempt[T]) {
 		defer cancel()
 	}
 
-	if panicErr := w.call(ctx, batch); panicErr != nil {
-		w.setResults(ctx, batch, panicErr)
+	if panicErr := w.call(ctx, attempts); panicErr != nil {
+		w.setResults(ctx, attempts, panicErr)
 	}
 }
 
 // call calls Process or ProcessBatch and records its error, if any. It returns
 // a *PanicError if either step panics, as the error's methods may.
-func (w *worker[T]) call(ctx context.Context, batch []attempt[T]) (panicErr error) {
+func (w *worker[T]) call(ctx context.Context, attempts []attempt[T]) (panicErr error) {
 	defer recoverTo(&panicErr)
 
 	var err error
 	if w.config.Process != nil {
-		err = w.config.Process(ctx, batch[0].item)
+		err = w.config.Process(ctx, attempts[0].item)
 	} else {
-		err = w.config.ProcessBatch(ctx, itemsOf(batch))
+		err = w.config.ProcessBatch(ctx, itemsOf(attempts))
 	}
 	if err != nil {
-		w.setResults(ctx, batch, err)
+		w.setResults(ctx, attempts, err)
 	}
 	return nil
 }
 
 // setResults sets the results for a call with context ctx that returned err.
-func (w *worker[T]) setResults(ctx context.Context, batch []attempt[T], err error) {
+func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err error) {
 	batchErr := err // the part of err that applies to every item
 	var itemErrs ItemErrors[T]
 	if w.config.ProcessBatch != nil {
 		itemErrs = make(ItemErrors[T])
 		_, batchErr = extractItemErrors(itemErrs, err)
-		logStrayErrors(w.pool.log, batch, itemErrs)
+		logStrayErrors(w.pool.log, attempts, itemErrs)
 	}
 
-	endedAt := now()
 	stopping := w.pool.runCtx.Err() != nil
 	timedOut := context.Cause(ctx) == w.pool.errTimeout
 	interrupted := stopping && !timedOut
-	batchResult := w.classifyCall(batchErr, interrupted)
-	jitter := rand.Float64()
+	shared := outcome{
+		result:    w.classifyCall(batchErr, interrupted),
+		batchWide: true,
+		stopping:  stopping,
+		endedAt:   now(),
+		jitter:    rand.Float64(),
+	}
+	if shared.result.kind == resultFailure {
+		shared.suspects = len(attempts)
+	}
 
-	for i := range batch {
-		a := &batch[i]
-		a.outcome = &outcome{endedAt: endedAt, jitter: jitter, stopping: stopping}
-		if batchResult.kind == resultFailure {
-			a.suspects = len(batch)
+	for i := range attempts {
+		o := shared
+		if itemErr := itemErrs[attempts[i].item]; itemErr != nil {
+			o.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
+			o.batchWide = false
 		}
-		if itemErr := itemErrs[a.item]; itemErr != nil {
-			a.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
-		} else {
-			a.result = batchResult
-			a.batchWide = true
-		}
+		attempts[i].outcome = &o
 	}
 }
 
@@ -236,55 +147,39 @@ func (w *worker[T]) causedByCancellation(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(w.pool.runCtx))
 }
 
-// settle records the results of the batch in the queue.
-func (w *worker[T]) settle() {
-	w.queue.mu.Lock()
-	defer w.queue.mu.Unlock()
-	w.settleLocked()
+// itemsOf returns the items of attempts in a new slice.
+func itemsOf[T comparable](attempts []attempt[T]) []T {
+	items := make([]T, len(attempts))
+	for i := range items {
+		items[i] = attempts[i].item
+	}
+	return items
 }
 
-func (w *worker[T]) settleLocked() {
-	if w.numSettled == len(w.batch) {
-		return
-	}
-	switch first := &w.batch[0]; {
-	case !first.succeeded() && first.suspects > 0:
-		w.pool.clearedCalls = 0
-	case first.succeeded() && first.entry.suspects() > 0:
-		w.pool.clearedCalls++
-	}
-
-	for ; w.numSettled < len(w.batch); w.numSettled++ {
-		a := &w.batch[w.numSettled]
-		a.worked = w.queue.ageLocked(a.entry)
-		if a.entry.canceled {
-			continue
-		}
-
-		w.queue.settleLocked(a, w.config.MaxAttempts)
-		if w.pool.discards != nil {
-			w.pool.discards.update(a)
-		}
+// markInterrupted makes the items return to the queue without a failure.
+func markInterrupted[T comparable](attempts []attempt[T]) {
+	for i := range attempts {
+		attempts[i].outcome = &outcome{result: result{kind: resultInterrupted}}
 	}
 }
 
 // needsReport reports whether the batch concerns the log or a callback.
 func (w *worker[T]) needsReport() bool {
-	for i := range w.batch {
-		if !w.batch[i].succeeded() {
+	for i := range w.batch.attempts {
+		if !w.batch.attempts[i].succeeded() {
 			return true
 		}
 	}
-	return w.queue.OnDone != nil
+	return w.config.Queue.OnDone != nil
 }
 
 // report logs the settled batch and passes it to the callbacks.
 func (w *worker[T]) report() {
-	logAttempts(w.pool.log, w.batch)
-	for i := range w.batch {
-		a := &w.batch[i]
-		if w.queue.OnDone != nil {
-			w.queue.OnDone(a.item, a.worked)
+	logAttempts(w.pool.log, w.batch.attempts)
+	for i := range w.batch.attempts {
+		a := &w.batch.attempts[i]
+		if w.config.Queue.OnDone != nil {
+			w.config.Queue.OnDone(a.item, a.worked)
 		}
 		if a.failed() && w.config.OnFailure != nil {
 			w.config.OnFailure(a.failure())
@@ -292,31 +187,15 @@ func (w *worker[T]) report() {
 	}
 }
 
-// release settles the batch, unless that has been done, and ends its attempts.
-func (w *worker[T]) release() {
-	w.queue.mu.Lock()
-	defer w.queue.mu.Unlock()
-	w.releaseLocked()
-}
-
-func (w *worker[T]) releaseLocked() {
-	w.settleLocked()
-	for i := range w.batch {
-		w.queue.doneLocked(w.batch[i].entry)
-	}
-	w.batch = resetSlice(w.batch)
-	w.numSettled = 0
-}
-
 // handleGoexit aborts the run after a callback has called runtime.Goexit, and
 // returns the worker's unsettled items to the queue.
 func (w *worker[T]) handleGoexit() {
 	w.pool.abort(errGoexit)
-	defer w.release()
+	defer w.dispatcher.complete(w.batch)
 
-	if unsettled := w.batch[w.numSettled:]; len(unsettled) > 0 {
+	if unsettled := w.batch.attempts[w.batch.numSettled:]; len(unsettled) > 0 {
 		markInterrupted(unsettled)
-		w.settle()
+		w.dispatcher.settle(w.batch)
 		w.report()
 	}
 }
@@ -331,45 +210,13 @@ func (w *worker[T]) startPaced() bool {
 	w.pool.paceSem <- struct{}{}
 	defer func() { <-w.pool.paceSem }()
 
-	for w.waitBatch() && w.waitToken() {
-		if w.tryStart() {
+	for w.dispatcher.waitBatch(w.batch) && w.waitToken() {
+		if w.dispatcher.tryStart(w.batch) {
 			return true
 		}
 		// The items have gone. Forfeit the token rather than block holding it.
 	}
 	return false
-}
-
-// waitBatch blocks until a batch is due. It reports false if the run is over.
-func (w *worker[T]) waitBatch() bool {
-	q := w.queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	if w.config.BatchWait > 0 {
-		q.ready.startTiming()
-	}
-	for w.waitReadyLocked() {
-		q.wakeGetterLocked() // we take no item yet, so pass the signal on
-
-		wait := now().until(q.ready.nonEmptySince.add(w.config.BatchWait))
-		if wait == 0 || w.batchCompleteLocked() {
-			return true
-		}
-		ctx, cancel := context.WithTimeout(w.pool.dequeueCtx, wait)
-		q.batchWaiters.waitUntil(ctx, &q.mu, w.batchCompleteLocked)
-		cancel()
-	}
-	return false
-}
-
-// batchCompleteLocked reports whether there is no point in waiting for more
-// items to become ready.
-func (w *worker[T]) batchCompleteLocked() bool {
-	q := w.queue
-	finishing := q.finishers > 0 || q.phase != phaseOpen
-	producersBlocked := q.fullLocked() && q.processing.len == 0
-	return q.ready.len >= w.config.BatchSize || finishing || producersBlocked
 }
 
 var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants tokens")
@@ -399,7 +246,7 @@ func (w *worker[T]) waitToken() bool {
 		if delay <= 0 {
 			return true
 		}
-		if !sleep(w.pool.dequeueCtx, min(delay, limitCheckInterval)) {
+		if !sleep(w.dispatcher.ctx, min(delay, limitCheckInterval)) {
 			token.Cancel()
 			return false
 		}
@@ -407,16 +254,4 @@ func (w *worker[T]) waitToken() bool {
 	token.Cancel()
 	w.pool.abort(errNoTokens)
 	return false
-}
-
-// tryStart starts a batch if an item is ready, and reports whether it did.
-func (w *worker[T]) tryStart() bool {
-	w.queue.mu.Lock()
-	defer w.queue.mu.Unlock()
-
-	if w.pool.dequeueCtx.Err() != nil || !w.queue.canGetLocked() {
-		return false
-	}
-	w.startLocked()
-	return true
 }

@@ -32,9 +32,8 @@ type migrateFunc func(ctx context.Context, id int) error
 
 // backfill migrates the rows with the given IDs, and returns nil only if it has
 // read and migrated them all. It stops reading at the first error from ids, so
-// ids must do its own retries.
-//
-// Memory grows only with the number of discarded rows, which the error lists.
+// ids must do its own retries. It also waits for ids, which must therefore not
+// block once ctx is done. For stdin, see processLines in docs/guide.md.
 func backfill(ctx context.Context, ids iter.Seq2[int, error], migrate migrateFunc) error {
 	var q typedqueue.RateLimitingQueue[int]
 	q.Capacity = capacity
