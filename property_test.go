@@ -304,6 +304,9 @@ func noWorkerIdles(t *rapid.T) {
 
 	pauses := 0
 	processing := make(map[string]int) // by group
+	atLimit := func(item int) bool {
+		return config.maxPerGroup > 0 && processing[simGroup(item)] == config.maxPerGroup
+	}
 	availableSince := make(map[int]time.Duration)
 	for _, e := range simulate(t, config).events {
 		switch e.op {
@@ -315,15 +318,16 @@ func noWorkerIdles(t *rapid.T) {
 			pauses--
 		case opGet:
 			processing[simGroup(e.item)]++
-			delete(availableSince, e.item)
+			maps.DeleteFunc(availableSince, func(item int, _ time.Duration) bool {
+				return item == e.item || atLimit(item)
+			})
 		case opDone:
 			processing[simGroup(e.item)]--
 		case opCancel:
 			delete(availableSince, e.item)
 		case opIdleWorker:
 			for _, item := range e.items {
-				atLimit := config.maxPerGroup > 0 && processing[simGroup(item)] == config.maxPerGroup
-				if pauses > 0 || atLimit {
+				if pauses > 0 || atLimit(item) {
 					continue
 				}
 				if _, ok := availableSince[item]; !ok {
@@ -431,7 +435,7 @@ func onlyBadItemsAreDiscarded(t *rapid.T) {
 			MaxAttempts: rapid.IntRange(2, 8).Draw(t, "MaxAttempts"),
 			Logger:      slog.New(slog.DiscardHandler),
 			ProcessBatch: func(_ context.Context, items []int) error {
-				time.Sleep(latency)
+				time.Sleep(time.Second + latency)
 				if slices.ContainsFunc(items, isBad) {
 					return errTest
 				}

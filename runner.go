@@ -65,7 +65,8 @@ type Runner[T comparable] struct {
 	// BatchWait is the longest that a ready item waits for its batch to fill.
 	// It waits in the queue, where it can still be deduplicated or canceled.
 	// Zero or less means that a worker takes whatever is ready. BatchWait is
-	// unused without ProcessBatch.
+	// unused without ProcessBatch. The wait may start over for an item that
+	// MaxPerGroup has held back.
 	//
 	// A batch starts early once BatchSize items are ready, counting any that
 	// MaxPerGroup holds back, or if the queue's Capacity keeps it from growing.

@@ -176,6 +176,7 @@ const (
 	endShutDownWithDrain simEnding = "ShutDownWithDrain"
 	endRunUntilIdle      simEnding = "RunUntilIdle"
 	endRunWhile          simEnding = "RunWhile"
+	endCanceledRun       simEnding = "RunUntilIdle, later canceled"
 )
 
 // A simConfig describes a queue and how a simulation uses it.
@@ -226,7 +227,7 @@ type simResult struct {
 func simulate(t *rapid.T, config simConfig) simResult {
 	endings := []simEnding{endDrain, endShutDown, endDrainWithDeadline, endShutDownWithDrain}
 	if config.useRunners {
-		endings = append(endings, endRunUntilIdle, endRunWhile)
+		endings = append(endings, endRunUntilIdle, endRunWhile, endCanceledRun)
 	}
 	sim := simResult{ending: rapid.SampledFrom(endings).Draw(t, "ending")}
 
@@ -247,7 +248,7 @@ func simulate(t *rapid.T, config simConfig) simResult {
 		s.beginEnding(t, sim.ending)
 		t.Repeat(actions)
 		s.awaitEnding(t)
-		if !s.shutDown {
+		if s.finished && !s.shutDown {
 			s.settle(t)
 		}
 
@@ -266,7 +267,7 @@ type simulator struct {
 	queue  typedqueue.RateLimitingQueue[int]
 	events []simEvent
 
-	calls    []*simCall   // in flight
+	calls    []*simCall   // in flight, oldest first
 	canceled map[int]bool // items canceled since their latest attempt began
 	runners  []*simRunner // those that actions may stop
 	resumes  []func()     // one for each pause in effect
@@ -286,6 +287,10 @@ type simCall struct {
 	start  time.Duration
 	runner *simRunner // nil after TryGet
 	result chan error // what the Runner's call is to return
+}
+
+func (c *simCall) interrupted() bool {
+	return c.runner != nil && c.runner.ctx.Err() != nil
 }
 
 // A simRunner is a Runner with the context of its run.
@@ -465,7 +470,15 @@ func (s *simulator) getUpTo(n int) {
 }
 
 func (s *simulator) recordStart(c *simCall) {
+	// Break ties by item, because the order in which workers run is arbitrary.
 	s.calls = append(s.calls, c)
+	slices.SortFunc(s.calls, func(a, b *simCall) int {
+		if a.start != b.start {
+			return int((a.start - b.start).Milliseconds())
+		}
+		return slices.Compare(a.items, b.items)
+	})
+
 	for _, item := range c.items {
 		delete(s.canceled, item)
 		s.events = append(s.events, simEvent{op: opGet, item: item, at: c.start})
@@ -498,15 +511,12 @@ func (s *simulator) drawCall(t *rapid.T) *simCall {
 	if len(s.calls) == 0 {
 		t.Skip("no call is in flight")
 	}
-	// The order in which workers started would not be reproducible.
-	slices.SortFunc(s.calls, func(a, b *simCall) int { return slices.Compare(a.items, b.items) })
 	return s.calls[rapid.IntRange(0, len(s.calls)-1).Draw(t, "call")]
 }
 
 // endCall ends c with the given result.
 func (s *simulator) endCall(c *simCall, result error) {
 	s.calls = slices.DeleteFunc(s.calls, func(other *simCall) bool { return other == c })
-	interrupted := c.runner != nil && c.runner.ctx.Err() != nil
 	if c.runner != nil {
 		c.result <- result
 	} else {
@@ -535,7 +545,7 @@ func (s *simulator) endCall(c *simCall, result error) {
 			s.record(simEvent{op: opFailCanceled, item: item})
 		case errors.As(err, &requeue):
 			s.record(simEvent{op: opRequeueAfter, item: item, delay: requeue.Delay})
-		case interrupted && err == errTest:
+		case c.interrupted() && err == errTest:
 			s.record(simEvent{op: opInterrupt, item: item})
 		case slices.Contains(discarded, item):
 			s.record(simEvent{op: opDiscard, item: item})
@@ -634,20 +644,24 @@ func (s *simulator) enableDelivery(t *rapid.T) {
 	s.observe()
 }
 
-// workOneSecond ends the calls in flight with result, and reports whether there
-// were any. It then advances the clock by a small step, so that an early
-// delivery is also recorded early.
+// workOneSecond ends one call with result, or with an error if its Runner was
+// stopped, and reports whether there was a call. It then advances the clock by
+// a small step, so that an early delivery is also recorded early.
 func (s *simulator) workOneSecond(result error) (busy bool) {
 	if !s.config.useRunners {
 		s.getUpTo(numSimItems)
 	}
-	calls := slices.Clone(s.calls)
-	for _, c := range calls {
+	busy = len(s.calls) > 0
+	if busy {
+		c := s.calls[0]
+		if c.interrupted() {
+			result = errTest
+		}
 		s.endCall(c, result)
 	}
 	time.Sleep(time.Second)
 	s.observe()
-	return len(calls) > 0
+	return busy
 }
 
 // settle lets attempts succeed until none has started for longer than an item
@@ -693,6 +707,9 @@ func (s *simulator) beginEnding(t *rapid.T, ending simEnding) {
 			s.queue.ShutDownWithDrain()
 			s.remaining <- s.queue.Remaining()
 		case endRunUntilIdle:
+			s.remaining <- remainingOf(r.RunUntilIdle(r.ctx))
+		case endCanceledRun:
+			time.AfterFunc(timeout, r.stop)
 			s.remaining <- remainingOf(r.RunUntilIdle(r.ctx))
 		case endRunWhile:
 			s.remaining <- remainingOf(r.RunWhile(r.ctx, func(context.Context) error {
