@@ -2,6 +2,7 @@ package typedqueue
 
 import (
 	"reflect"
+	"slices"
 	"time"
 )
 
@@ -25,7 +26,7 @@ type attempt[T comparable] struct {
 type outcome struct {
 	// Set by the worker. Items that fail in one call have the same endedAt and
 	// jitter, so with the default backoff they are also retried together.
-	result    result
+	result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned
 	suspects  int  // size of the batch, if it had an ordinary failure as a whole
@@ -33,19 +34,19 @@ type outcome struct {
 	jitter    float64 // in [0, 1)
 
 	// Set when the attempt is settled.
-	decision decision
-	retryIn  time.Duration // for Failure.RetryIn
+	decision
+	retryIn time.Duration // for Failure.RetryIn
 }
 
 // succeeded reports whether the call returned nil or RequeueAfter for the item.
 func (a *attempt[T]) succeeded() bool {
-	return a.outcome == nil || a.outcome.result.kind == resultSuccess
+	return a.outcome == nil || a.outcome.kind == resultSuccess
 }
 
 // failed reports whether a settled attempt counted as a failure.
 func (a *attempt[T]) failed() bool {
 	o := a.outcome
-	return o != nil && (o.decision.action == actionRetry || o.decision.action == actionDiscard)
+	return o != nil && (o.action == actionRetry || o.action == actionDiscard)
 }
 
 // failure describes a settled attempt that has failed.
@@ -53,10 +54,10 @@ func (a *attempt[T]) failure() Failure[T] {
 	o := a.outcome
 	return Failure[T]{
 		Item:      a.item,
-		Err:       o.result.maskedErr(),
-		Attempt:   o.decision.streak,
+		Err:       o.maskedErr(),
+		Attempt:   o.streak,
 		RetryIn:   o.retryIn,
-		Discarded: o.decision.action == actionDiscard,
+		Discarded: o.action == actionDiscard,
 	}
 }
 
@@ -128,6 +129,21 @@ func classify(err error) result {
 	return r
 }
 
+// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
+// join. It returns nil if err has a meaning of its own, which hides theirs.
+func unwrapPlain(err error) []error {
+	var wrapped []error
+	switch err := err.(type) {
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
+		return nil
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		wrapped = slices.Clone(err.Unwrap())
+	}
+	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
+}
+
 // join combines two results that apply to the same attempt. It keeps r.err.
 func (r result) join(other result) result {
 	r.kind = max(r.kind, other.kind)
@@ -149,6 +165,24 @@ func (r result) maskedErr() error {
 	}
 	return r.err
 }
+
+// mask returns err in a form that another queue treats as an ordinary failure.
+func mask(err error) error {
+	return classify(err).maskedErr()
+}
+
+// A markerMask is an error that counts as an ordinary failure whatever it
+// wraps, because another queue has already obeyed the markers inside it.
+type markerMask interface {
+	masksMarkers()
+}
+
+// A maskedError wraps an error whose markers a queue has already obeyed.
+// errors.Is and errors.As see through it, but classify does not.
+type maskedError struct{ error }
+
+func (e *maskedError) Unwrap() error { return e.error }
+func (e *maskedError) masksMarkers() {}
 
 // noMaxAttempts is the value of maxAttempts that means no limit.
 const noMaxAttempts = 0
@@ -208,7 +242,7 @@ func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
 	q.stats.Succeeded++
 	q.setHistoryLocked(a.entry, history{})
 	forget(q.Limiter, a.item)
-	if o := a.outcome; o != nil && o.result.requeue {
+	if o := a.outcome; o != nil && o.requeue {
 		q.requeueAfterLocked(a.entry, o)
 	}
 }
@@ -218,12 +252,12 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
 	if e.dirty {
 		return // the next attempt will decide when to run again
 	}
-	if o.result.requeueAfter <= 0 {
+	if o.requeueAfter <= 0 {
 		q.markUnfinishedLocked(e, 0)
 		return
 	}
 	if q.admitLocked(1) {
-		due := o.endedAt.add(o.result.requeueAfter)
+		due := o.endedAt.add(o.requeueAfter)
 		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
 		q.timer.fireBy(due)
 	}
@@ -232,9 +266,9 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
 // applyLocked carries out the decision for an unsuccessful attempt. It returns
 // the time until the item is retried, or zero if it will not be.
 func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn time.Duration) {
-	q.setHistoryLocked(e, o.decision.history)
+	q.setHistoryLocked(e, o.history)
 
-	switch o.decision.action {
+	switch o.action {
 	case actionPostpone:
 		q.stats.Postponed++
 		q.markUnfinishedLocked(e, e.attemptPriority())
@@ -242,14 +276,14 @@ func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn tim
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
 		e.ensureExtra().suspects = o.suspects
-		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
+		delay := q.chargeLimiterLocked(e.item, o.streak, o.jitter)
 		q.retryLocked(e, e.attemptPriority(), o.endedAt.add(delay))
 	case actionDiscard:
 		q.discardLocked(e, o)
 	}
 
-	if o.result.retryAfter > 0 {
-		e.extendHardBackoff(o.endedAt.add(o.result.retryAfter))
+	if o.retryAfter > 0 {
+		e.extendHardBackoff(o.endedAt.add(o.retryAfter))
 	}
 	if !e.dirty || q.phase != phaseOpen {
 		return 0
@@ -269,7 +303,7 @@ func (q *RateLimitingQueue[T]) discardLocked(e *entry[T], o *outcome) {
 	// An Add during the attempt is new work, so it survives the discard, and
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
-		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
+		delay := q.chargeLimiterLocked(e.item, o.streak, o.jitter)
 		e.extendHardBackoff(o.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {

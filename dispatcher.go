@@ -1,6 +1,7 @@
 package typedqueue
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -9,6 +10,9 @@ import (
 // takes their results, and tells the pool when the work is over. It is the
 // boundary between the two layers, so neither the pool nor a worker touches the
 // queue's mutex or entries.
+//
+// An attempt ends in two steps. Settling records its result, as Forget or
+// AddRateLimited would, and releasing ends its hold on the item, as Done would.
 type dispatcher[T comparable] struct {
 	queue  *RateLimitingQueue[T]
 	config *Runner[T]
@@ -38,9 +42,8 @@ type batch[T comparable] struct {
 
 // newDispatcher returns a dispatcher that starts attempts until ctx is done.
 func newDispatcher[T comparable](ctx context.Context, config *Runner[T], discards *discardLog[T]) *dispatcher[T] {
-	q := config.Queue
 	d := &dispatcher[T]{
-		queue:    q,
+		queue:    config.Queue,
 		config:   config,
 		discards: discards,
 		bisector: bisector[T]{batchSize: config.BatchSize, maxAttempts: config.MaxAttempts},
@@ -49,17 +52,15 @@ func newDispatcher[T comparable](ctx context.Context, config *Runner[T], discard
 	}
 	d.ctx, d.stop = context.WithCancel(ctx)
 	for range config.Workers {
-		b := new(batch[T])
-		b.waiter.cond.L = &q.mu
-		d.batches = append(d.batches, b)
+		d.batches = append(d.batches, new(batch[T]))
 	}
 	return d
 }
 
-// completeAndStart completes the attempts in b, if any, and blocks until it has
-// started new ones. It reports false if the run is over. Doing both in one
+// releaseAndStart is like release, but then blocks until it has started new
+// attempts. It reports false if the run is over. Doing both in one
 // critical section means that a busy worker locks the queue once per call.
-func (d *dispatcher[T]) completeAndStart(b *batch[T]) bool {
+func (d *dispatcher[T]) releaseAndStart(b *batch[T]) bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
 
@@ -79,8 +80,8 @@ func (d *dispatcher[T]) settle(b *batch[T]) {
 	d.settleLocked(b)
 }
 
-// complete settles b, unless that has been done, and releases its items.
-func (d *dispatcher[T]) complete(b *batch[T]) {
+// release settles b, unless that has been done, and releases its items.
+func (d *dispatcher[T]) release(b *batch[T]) {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
 
@@ -168,8 +169,7 @@ func (d *dispatcher[T]) waitReadyLocked(b *batch[T]) bool {
 		if q.canGetLocked() {
 			return true
 		}
-		q.getters.add(&b.waiter)
-		b.waiter.cond.Wait()
+		q.getters.waitWith(&b.waiter, &q.mu)
 	}
 	return false
 }
@@ -182,36 +182,6 @@ func (d *dispatcher[T]) wakeWorkersAtEnd() {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
 	d.queue.getters.broadcast()
-}
-
-// waitBatch blocks until an item is ready and BatchWait allows a batch to
-// start. It reports false if the run is over.
-func (d *dispatcher[T]) waitBatch(b *batch[T]) bool {
-	q := d.queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	if d.config.BatchWait > 0 {
-		q.ready.startTiming()
-	}
-	cannotGrow := func() bool {
-		finishing := q.finishers > 0 || q.phase != phaseOpen
-		producersBlocked := q.fullLocked() && q.processing.len == 0
-		return q.ready.len >= d.config.BatchSize || finishing || producersBlocked
-	}
-
-	for d.waitReadyLocked(b) {
-		q.wakeGetterLocked() // we take no item yet, so pass the signal on
-
-		wait := now().until(q.ready.nonEmptySince.add(d.config.BatchWait))
-		if wait == 0 || cannotGrow() {
-			return true
-		}
-		ctx, cancel := context.WithTimeout(d.ctx, wait)
-		q.batchWaiters.waitUntil(ctx, &q.mu, cannotGrow)
-		cancel()
-	}
-	return false
 }
 
 // stopWhenIdle blocks until the work is over or the run is canceled, and then
@@ -243,94 +213,22 @@ func (d *dispatcher[T]) awaitingSync() bool {
 	return d.queue.pauses > 0 && !d.delivered
 }
 
-// sampleInterval is how often slowItems is called while attempts are in flight.
-// A slow call is noticed up to two intervals late, and never early.
-const sampleInterval = 500 * time.Millisecond
-
-// slowItems returns the first item of each batch that has newly exceeded
-// slowThreshold. Sampling spares each call a clock reading and a timer.
-func (d *dispatcher[T]) slowItems() (slow []T) {
-	d.queue.mu.Lock()
-	defer d.queue.mu.Unlock()
-
-	d.sampling = false
-	t := now()
-	for _, b := range d.batches {
-		switch {
-		case len(b.attempts) == 0 || b.slowAfter == never:
-			continue
-		case b.slowAfter == 0: // seen for the first time
-			b.slowAfter = t.add(slowThreshold)
-		case b.slowAfter < t:
-			b.slowAfter = never // report it only once
-			slow = append(slow, b.attempts[0].item)
-		}
-		d.armSamplerLocked()
-	}
-	return slow
-}
-
-func (d *dispatcher[T]) armSamplerLocked() {
-	if !d.sampling {
-		d.sampling = true
-		d.sampler.Reset(sampleInterval)
-	}
-}
-
-// A bisector finds the bad item of a batch that fails as a whole. Every item of
-// such a batch is a suspect, and remembers how many suspects there were. It is
-// retried in a batch of half that size, until it succeeds or fails alone.
-type bisector[T comparable] struct {
-	batchSize   int
-	maxAttempts int
-	successes   int // successful calls with suspects since a batch last failed
-}
-
-// observe records the result of one call, before it is settled.
-func (b *bisector[T]) observe(attempts []attempt[T]) {
-	switch first := &attempts[0]; {
-	case first.succeeded() && first.entry.suspects() > 0:
-		b.successes++
-	case !first.succeeded() && first.outcome.suspects > 0:
-		b.successes = 0
-	}
-}
-
-// maxBatchSize returns the size of the largest batch that e may be part of.
-func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
-	switch {
-	case e.suspects() == 0:
-		return b.batchSize
-	case b.maxAttempts != noMaxAttempts && e.history().failures >= b.maxAttempts-1:
-		return 1 // this attempt is the last
-	default:
-		// An outage bisects every batch down to single items. If suspects then
-		// succeed call after call, they were not to blame, so let batches grow.
-		return max((e.suspects()+1)/2, b.successes/2)
-	}
-}
-
-// attemptLimit returns the limit on attempts that applies to a failure. An item
-// is not discarded while another may be to blame, unless retries are disabled.
-func (b *bisector[T]) attemptLimit(o *outcome) int {
-	if o.suspects > 1 && b.maxAttempts > 1 {
-		return noMaxAttempts
-	}
-	return b.maxAttempts
-}
-
 // A discardLog holds the items that were discarded and have not succeeded since.
 type discardLog[T comparable] struct {
-	// Failures compare as equal, so the heap keeps them in order of arrival.
-	byItem *Heap[T, Failure[T]]
-
+	byItem  *Heap[T, discard[T]] // oldest first
+	lastSeq int
 	limit   int // on the size of byItem
-	omitted int // failures dropped because of limit, oldest first
+	omitted int // failures dropped because of limit
+}
+
+type discard[T comparable] struct {
+	failure Failure[T]
+	seq     int
 }
 
 func newDiscardLog[T comparable](limit int) *discardLog[T] {
-	equal := func(a, b Failure[T]) int { return 0 }
-	return &discardLog[T]{byItem: NewHeap[T](equal), limit: limit}
+	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
+	return &discardLog[T]{byItem: NewHeap[T](bySeq), limit: limit}
 }
 
 // update records a settled attempt.
@@ -338,8 +236,9 @@ func (l *discardLog[T]) update(a *attempt[T]) {
 	switch {
 	case a.succeeded():
 		l.byItem.Delete(a.item)
-	case a.outcome.decision.action == actionDiscard:
-		l.byItem.Set(a.item, a.failure())
+	case a.outcome.action == actionDiscard:
+		l.lastSeq++
+		l.byItem.Set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
 		if l.byItem.Len() > l.limit {
 			l.byItem.Pop()
 			l.omitted++
@@ -351,8 +250,8 @@ func (l *discardLog[T]) update(a *attempt[T]) {
 func (l *discardLog[T]) takeAll() []Failure[T] {
 	var failures []Failure[T]
 	for l.byItem.Len() > 0 {
-		_, f, _ := l.byItem.Pop()
-		failures = append(failures, f)
+		_, d, _ := l.byItem.Pop()
+		failures = append(failures, d.failure)
 	}
 	return failures
 }

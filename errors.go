@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -97,61 +96,6 @@ func (e *RequeueAfterError) Error() string {
 	return fmt.Sprintf("typedqueue: requeue after %v", e.Delay)
 }
 
-// ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
-// Items that are absent or map to nil have succeeded, so a nil or empty
-// ItemErrors means success, even if it is wrapped.
-//
-// An ItemErrors may be wrapped, or joined with errors that apply to the whole
-// batch. Markers belong on its values: [Terminal] or [RetryAfter] around an
-// ItemErrors applies to every item of the batch.
-type ItemErrors[T comparable] map[T]error
-
-// Error returns a message that says how many items have an error.
-func (e ItemErrors[T]) Error() string {
-	return fmt.Sprintf("typedqueue: errors for %d items", e.numErrors())
-}
-
-// Unwrap returns the non-nil errors in e, in unspecified order.
-func (e ItemErrors[T]) Unwrap() []error {
-	var errs []error
-	for _, err := range e {
-		if err != nil {
-			errs = append(errs, err)
-		}
-	}
-	return errs
-}
-
-func (e ItemErrors[T]) numErrors() int { return len(e.Unwrap()) }
-
-// anyItemErrors matches every instantiation of ItemErrors.
-type anyItemErrors interface {
-	error
-	numErrors() int
-}
-
-// extractItemErrors copies the contents of each ItemErrors in err to dst. It
-// returns the rest of err, which applies to the whole batch, and reports
-// whether it extracted anything.
-func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, rest error) {
-	if errs, ok := err.(ItemErrors[T]); ok {
-		for item, err := range errs {
-			dst[item] = joinErrors(dst[item], err)
-		}
-		return true, nil
-	}
-
-	for _, wrapped := range unwrapPlain(err) {
-		foundHere, restHere := extractItemErrors(dst, wrapped)
-		found = found || foundHere
-		rest = joinErrors(rest, restHere)
-	}
-	if !found {
-		return false, err // keep the wrapper and its message
-	}
-	return true, rest
-}
-
 // An IncompleteError describes the work that [Runner.RunUntilIdle] or
 // [Runner.RunWhile] did not finish.
 type IncompleteError[T comparable] struct {
@@ -209,6 +153,14 @@ func summarize(v any) string {
 		return string(runes[:maxRunes]) + "..."
 	}
 	return line
+}
+
+// joinErrors is like errors.Join but returns a sole error unchanged.
+func joinErrors(a, b error) error {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	return errors.Join(a, b)
 }
 
 // A PanicError reports that a callback panicked. It is always an ordinary
@@ -280,44 +232,3 @@ func runWithGoexitCleanup(f, cleanup func()) {
 	f()
 	returned = true
 }
-
-// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
-// join. It returns nil if err has a meaning of its own, which hides theirs.
-func unwrapPlain(err error) []error {
-	var wrapped []error
-	switch err := err.(type) {
-	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
-		return nil
-	case interface{ Unwrap() error }:
-		wrapped = []error{err.Unwrap()}
-	case interface{ Unwrap() []error }:
-		wrapped = slices.Clone(err.Unwrap())
-	}
-	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
-}
-
-// joinErrors is like errors.Join but returns a sole error unchanged.
-func joinErrors(a, b error) error {
-	if a == nil || b == nil {
-		return cmp.Or(a, b)
-	}
-	return errors.Join(a, b)
-}
-
-// mask returns err in a form that another queue treats as an ordinary failure.
-func mask(err error) error {
-	return classify(err).maskedErr()
-}
-
-// A markerMask is an error that counts as an ordinary failure whatever it
-// wraps, because another queue has already obeyed the markers inside it.
-type markerMask interface {
-	masksMarkers()
-}
-
-// A maskedError wraps an error whose markers a queue has already obeyed.
-// errors.Is and errors.As see through it, but classify does not.
-type maskedError struct{ error }
-
-func (e *maskedError) Unwrap() error { return e.error }
-func (e *maskedError) masksMarkers() {}

@@ -21,9 +21,9 @@ type lifecycle struct {
 	// waiting, so each drain notes this count and stops when it changes.
 	shutDownCalls int
 
-	// These count the callers that are waiting for the end of the work.
-	finishers int // suspend RequeueAfter and BatchWait; see startFinishing
-	flushers  int // also suspend Debounce; see startFlushing
+	// These count the calls to startFinishingLocked that are in effect.
+	finishing  int // suspends RequeueAfter and BatchWait
+	noDebounce int // suspends Debounce
 
 	idleWaiters     waitList // goroutines waiting for the queue to be idle
 	shutDownWaiters waitList // goroutines waiting for phaseOpen to end
@@ -88,16 +88,14 @@ func (q *Queue[T]) Pause() (resume func()) {
 // With a Runner, it is simpler to use [Runner.RunWhile].
 func (q *Queue[T]) Drain(ctx context.Context) (remaining []T) {
 	checkContext(ctx)
-	drained := q.drainCondition()
-	if ctx.Err() == nil {
-		stopFlushing := q.startFlushing()
-		defer stopFlushing()
-	}
-
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.idleWaiters.waitUntil(ctx, &q.mu, drained)
+	if ctx.Err() == nil {
+		q.startFinishingLocked(skipDebounce)
+		q.waitIdleOrShutDownLocked(ctx)
+		q.stopFinishingLocked(skipDebounce)
+	}
 	q.shutDownLocked(phaseDrained)
 	return q.remainingLocked()
 }
@@ -147,12 +145,11 @@ func (q *Queue[T]) ShutDown() {
 // ShutDownWithDrain exists for compatibility with client-go. Most programs want
 // [Queue.Drain], which also waits for retries and accepts a deadline.
 func (q *Queue[T]) ShutDownWithDrain() {
-	drained := q.drainCondition()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	q.shutDownLocked(phaseShutDown)
-	q.idleWaiters.waitUntil(context.Background(), &q.mu, drained)
+	q.waitIdleOrShutDownLocked(context.Background())
 }
 
 // ShuttingDown reports whether the queue has been shut down.
@@ -176,54 +173,56 @@ func (q *Queue[T]) shutDownLocked(p phase) {
 	q.wakeAllLocked()
 }
 
-// startFinishing declares that the caller is waiting for the end of the work.
-// Until stop is called, RequeueAfter is suspended, since it could keep the queue
-// busy forever, and batches do not wait to fill.
-func (q *Queue[T]) startFinishing() (stop func()) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.finishers++
+// A debouncePolicy says what finishing does with debounced items.
+type debouncePolicy uint8
+
+const (
+	awaitDebounce debouncePolicy = iota
+	skipDebounce                 // the input has ended, so there is no quiet period to wait for
+)
+
+// startFinishingLocked declares that the caller is waiting for the end of the
+// work. Until stopFinishingLocked, RequeueAfter is suspended, since it could
+// keep the queue busy forever, and batches do not wait to fill.
+func (q *Queue[T]) startFinishingLocked(policy debouncePolicy) {
+	q.finishing++
 	q.batchWaiters.broadcast()
-
-	return func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.finishers--
-		if q.initialized {
-			q.timer.fireBy(q.nextRequeueLocked())
-		}
-	}
-}
-
-// startFlushing is like startFinishing, but also declares that the input has
-// ended. There is then no point in waiting for a quiet period, so it suspends
-// Debounce too.
-func (q *Queue[T]) startFlushing() (stop func()) {
-	q.mu.Lock()
-	q.flushers++
-	if q.phase == phaseOpen {
+	if policy == skipDebounce {
+		q.noDebounce++
 		q.endDebouncesLocked()
 	}
-	q.mu.Unlock()
-	stopFinishing := q.startFinishing()
+}
 
-	return func() {
-		stopFinishing()
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.flushers--
+func (q *Queue[T]) stopFinishingLocked(policy debouncePolicy) {
+	q.finishing--
+	if policy == skipDebounce {
+		q.noDebounce--
+	}
+	if q.initialized {
+		q.timer.fireBy(q.nextRequeueLocked())
 	}
 }
 
-// drainCondition returns the condition that ends a drain which starts now: the
-// queue is idle, or ShutDown has been called since. The condition must be
-// evaluated with q.mu held.
-func (q *Queue[T]) drainCondition() func() bool {
+// startFinishing is startFinishingLocked for a caller that does not hold q.mu.
+func (q *Queue[T]) startFinishing(policy debouncePolicy) (stop func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.startFinishingLocked(policy)
 
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.stopFinishingLocked(policy)
+	}
+}
+
+// waitIdleOrShutDownLocked blocks until the queue is idle, ShutDown is called
+// or ctx is done. It releases q.mu while it waits.
+func (q *Queue[T]) waitIdleOrShutDownLocked(ctx context.Context) {
 	calls := q.shutDownCalls
-	return func() bool { return q.idleLocked() || q.shutDownCalls > calls }
+	q.idleWaiters.waitUntil(ctx, &q.mu, func() bool {
+		return q.idleLocked() || q.shutDownCalls > calls
+	})
 }
 
 // canGetLocked reports whether Get can return an item now.

@@ -168,17 +168,16 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 		return 0, "", false
 	}
 	o := a.outcome
-	d := o.decision
 	switch {
-	case d.action == actionDiscard:
+	case o.action == actionDiscard:
 		return slog.LevelError, msgDiscarded, true
-	case o.result.panicked:
+	case o.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
-	case d.action == actionRetry && (isPowerOfTwo(d.streak) || o.stopping):
+	case o.action == actionRetry && (isPowerOfTwo(o.streak) || o.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
-	case d.action == actionPostpone && isPowerOfTwo(d.streak):
+	case o.action == actionPostpone && isPowerOfTwo(o.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case d.action == actionRestore && o.result.failedWhileStopping:
+	case o.action == actionRestore && o.failedWhileStopping:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -201,7 +200,7 @@ func (line logLine[T]) writeTo(l *runLog) {
 	case l.allow(line.level, line.msg):
 		l.logger.Log(l.ctx, line.level, line.msg, line.args()...)
 	case line.msg == msgDiscarded:
-		err := summarize(line.outcome.result.err)
+		err := summarize(line.outcome.err)
 		for _, item := range line.items {
 			l.deferDiscard(describeHeld(item), err)
 		}
@@ -223,9 +222,9 @@ func (line logLine[T]) args() []any {
 	}
 
 	o := line.outcome
-	args = append(args, "err", o.result.err)
-	if o.decision.streak > 0 {
-		args = append(args, "attempt", o.decision.streak)
+	args = append(args, "err", o.err)
+	if o.streak > 0 {
+		args = append(args, "attempt", o.streak)
 	}
 	if o.retryIn > 0 {
 		args = append(args, "retryIn", o.retryIn)
@@ -233,18 +232,52 @@ func (line logLine[T]) args() []any {
 	return args
 }
 
-// logStrayErrors logs the errors for items that are not in the batch. They
-// suggest that the items they were meant for are being counted as successes.
-func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErrors[T]) {
-	if len(errs) == 0 {
-		return
-	}
-	items := SetOf(itemsOf(attempts)...)
-	for item, err := range errs {
-		if err != nil && !items.Contains(item) {
-			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
-				"item", describe(item), "err", err)
+// logSlowCalls logs each call that exceeds slowThreshold, until ctx is done.
+func (d *dispatcher[T]) logSlowCalls(ctx context.Context, l *runLog) {
+	for {
+		select {
+		case <-d.sampler.C:
+			for _, item := range d.slowItems() {
+				l.log(slog.LevelWarn, "typedqueue: attempt is still running",
+					"item", describe(item), "after", slowThreshold)
+			}
+		case <-ctx.Done():
+			return
 		}
+	}
+}
+
+// sampleInterval is how often slowItems is called while attempts are in flight.
+// A slow call is noticed up to two intervals late, and never early.
+const sampleInterval = 500 * time.Millisecond
+
+// slowItems returns the first item of each batch that has newly exceeded
+// slowThreshold. Sampling spares each call a clock reading and a timer.
+func (d *dispatcher[T]) slowItems() (slow []T) {
+	d.queue.mu.Lock()
+	defer d.queue.mu.Unlock()
+
+	d.sampling = false
+	t := now()
+	for _, b := range d.batches {
+		switch {
+		case len(b.attempts) == 0 || b.slowAfter == never:
+			continue
+		case b.slowAfter == 0: // seen for the first time
+			b.slowAfter = t.add(slowThreshold)
+		case b.slowAfter < t:
+			b.slowAfter = never // report it only once
+			slow = append(slow, b.attempts[0].item)
+		}
+		d.armSamplerLocked()
+	}
+	return slow
+}
+
+func (d *dispatcher[T]) armSamplerLocked() {
+	if !d.sampling {
+		d.sampling = true
+		d.sampler.Reset(sampleInterval)
 	}
 }
 

@@ -199,8 +199,8 @@ const starvationInterval = 16
 // hung attempt. It turns linear at high loads, which one large batch can cause.
 func loadHandicap(load int) uint64 {
 	const (
-		base       = 256
-		linearFrom = 8
+		base       = 256 // a group with one hung attempt waits about 128 deliveries
+		linearFrom = 8   // the size of a typical pool
 	)
 	return base * uint64(load) * uint64(min(load, linearFrom))
 }
@@ -296,7 +296,7 @@ func (p *priorityQueue[E]) top() *level[E] {
 	return &p.levels[len(p.levels)-1]
 }
 
-// oldest returns the element that arrived first. The queue must not be empty.
+// oldest returns the element with the lowest seq. The queue must not be empty.
 func (p *priorityQueue[E]) oldest() E {
 	oldest := p.top().elements.front
 	for _, l := range p.levels {

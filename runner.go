@@ -187,7 +187,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	checkContext(ctx)
 	r.checkConfig()
 
-	stopFinishing := r.Queue.startFinishing()
+	stopFinishing := r.Queue.startFinishing(awaitDebounce)
 	defer stopFinishing()
 	p := startPool(ctx, r, newDiscardLog[T](math.MaxInt))
 	defer p.cancelRun(nil)
@@ -226,8 +226,8 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 
 	inputErr := p.runProducer(produce)
 	if p.runCtx.Err() == nil {
-		stopFlushing := p.config.Queue.startFlushing()
-		defer stopFlushing()
+		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
+		defer stopFinishing()
 	}
 	p.wait()
 	return p.incompleteError(inputErr)
@@ -369,7 +369,7 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discar
 
 	p.resume = p.startInformers(backgroundCtx)
 	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
-	p.background.Go(func() { p.logSlowCalls(backgroundCtx) })
+	p.background.Go(func() { p.dispatcher.logSlowCalls(backgroundCtx, p.log) })
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	for _, b := range p.dispatcher.batches {
 		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, batch: b}
@@ -475,21 +475,6 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	p.cancelCalls(mask(context.Cause(p.runCtx)))
 }
 
-// logSlowCalls logs each call that exceeds slowThreshold, until ctx is done.
-func (p *pool[T]) logSlowCalls(ctx context.Context) {
-	for {
-		select {
-		case <-p.dispatcher.sampler.C:
-			for _, item := range p.dispatcher.slowItems() {
-				p.log.log(slog.LevelWarn, "typedqueue: attempt is still running",
-					"item", describe(item), "after", slowThreshold)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 // startInformers runs the informers until ctx is done. It pauses the queue until
 // all of them have synced or resume is called.
 func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
@@ -505,7 +490,7 @@ func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
 	}
 	p.goSupervised(func() error {
 		for _, informer := range p.config.Informers {
-			err := awaitSync(ctx, informer)
+			err := informer.WaitSynced(context.WithValue(ctx, callsRunKey{}, true))
 			if ctx.Err() != nil {
 				return nil // the run is over, so we stopped waiting
 			}
@@ -531,24 +516,6 @@ func runInformer(ctx context.Context, informer Runnable) error {
 		return nil
 	}
 	return cmp.Or(err, errInformerStopped)
-}
-
-// awaitSync calls informer.WaitSynced. Until its Run has begun, an Informer
-// still reports the failure of its previous run, so awaitSync asks again for a
-// while. If the failure is that of this run, runInformer reports it at once.
-func awaitSync(ctx context.Context, informer Runnable) error {
-	const (
-		retryInterval = 10 * time.Millisecond
-		startTimeout  = time.Minute
-	)
-	deadline := now().add(startTimeout)
-	for {
-		err := informer.WaitSynced(ctx)
-		mayBeStale := errors.Is(err, errInformerFailed) && now() < deadline
-		if !mayBeStale || !sleep(ctx, retryInterval) {
-			return err
-		}
-	}
 }
 
 // warnOfMissingInformer logs if the queue stays paused although the Runner's

@@ -20,7 +20,7 @@ type worker[T comparable] struct {
 // queue would write by hand, with a [dispatcher] in place of Get, Forget,
 // AddRateLimited and Done.
 func (w *worker[T]) run() {
-	for w.completeAndStart() {
+	for w.nextBatch() {
 		w.process(w.batch.attempts)
 
 		// A report needs to know what the queue made of the results. It comes
@@ -32,14 +32,14 @@ func (w *worker[T]) run() {
 	}
 }
 
-// completeAndStart completes the previous batch, if any, and blocks until it has
+// nextBatch releases the previous batch, if any, and blocks until it has
 // started another. It reports false if the run is over.
-func (w *worker[T]) completeAndStart() bool {
+func (w *worker[T]) nextBatch() bool {
 	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
-		w.dispatcher.complete(w.batch)
+		w.dispatcher.release(w.batch)
 		return w.startPaced()
 	}
-	return w.dispatcher.completeAndStart(w.batch)
+	return w.dispatcher.releaseAndStart(w.batch)
 }
 
 // process makes one call for a batch. If the call returns an error or panics,
@@ -104,7 +104,7 @@ func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err e
 		endedAt:   now(),
 		jitter:    rand.Float64(),
 	}
-	if shared.result.kind == resultFailure {
+	if shared.kind == resultFailure {
 		shared.suspects = len(attempts)
 	}
 
@@ -191,7 +191,7 @@ func (w *worker[T]) report() {
 // returns the worker's unsettled items to the queue.
 func (w *worker[T]) handleGoexit() {
 	w.pool.abort(errGoexit)
-	defer w.dispatcher.complete(w.batch)
+	defer w.dispatcher.release(w.batch)
 
 	if unsettled := w.batch.attempts[w.batch.numSettled:]; len(unsettled) > 0 {
 		markInterrupted(unsettled)

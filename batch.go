@@ -1,0 +1,152 @@
+package typedqueue
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+)
+
+// This file contains what only ProcessBatch needs: a result per item, waiting
+// for a batch to fill, and bisecting one that fails.
+
+// ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
+// Items that are absent or map to nil have succeeded, so a nil or empty
+// ItemErrors means success, even if it is wrapped.
+//
+// An ItemErrors may be wrapped, or joined with errors that apply to the whole
+// batch. Markers belong on its values: [Terminal] or [RetryAfter] around an
+// ItemErrors applies to every item of the batch.
+type ItemErrors[T comparable] map[T]error
+
+// Error returns a message that says how many items have an error.
+func (e ItemErrors[T]) Error() string {
+	return fmt.Sprintf("typedqueue: errors for %d items", e.numErrors())
+}
+
+// Unwrap returns the non-nil errors in e, in unspecified order.
+func (e ItemErrors[T]) Unwrap() []error {
+	var errs []error
+	for _, err := range e {
+		if err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return errs
+}
+
+func (e ItemErrors[T]) numErrors() int { return len(e.Unwrap()) }
+
+// anyItemErrors matches every instantiation of ItemErrors.
+type anyItemErrors interface {
+	error
+	numErrors() int
+}
+
+// extractItemErrors copies the contents of each ItemErrors in err to dst. It
+// returns the rest of err, which applies to the whole batch, and reports
+// whether it extracted anything.
+func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, rest error) {
+	if errs, ok := err.(ItemErrors[T]); ok {
+		for item, err := range errs {
+			dst[item] = joinErrors(dst[item], err)
+		}
+		return true, nil
+	}
+
+	for _, wrapped := range unwrapPlain(err) {
+		foundHere, restHere := extractItemErrors(dst, wrapped)
+		found = found || foundHere
+		rest = joinErrors(rest, restHere)
+	}
+	if !found {
+		return false, err // keep the wrapper and its message
+	}
+	return true, rest
+}
+
+// logStrayErrors logs the errors for items that are not in the batch. They
+// suggest that the items they were meant for are being counted as successes.
+func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErrors[T]) {
+	if len(errs) == 0 {
+		return
+	}
+	items := SetOf(itemsOf(attempts)...)
+	for item, err := range errs {
+		if err != nil && !items.Contains(item) {
+			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
+				"item", describe(item), "err", err)
+		}
+	}
+}
+
+// waitBatch blocks until an item is ready and BatchWait allows a batch to
+// start. It reports false if the run is over.
+func (d *dispatcher[T]) waitBatch(b *batch[T]) bool {
+	q := d.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if d.config.BatchWait > 0 {
+		q.ready.startTiming()
+	}
+	cannotGrow := func() bool {
+		finishing := q.finishing > 0 || q.phase != phaseOpen
+		producersBlocked := q.fullLocked() && q.processing.len == 0
+		return q.ready.len >= d.config.BatchSize || finishing || producersBlocked
+	}
+
+	for d.waitReadyLocked(b) {
+		q.wakeGetterLocked() // we take no item yet, so pass the signal on
+
+		wait := now().until(q.ready.nonEmptySince.add(d.config.BatchWait))
+		if wait == 0 || cannotGrow() {
+			return true
+		}
+		ctx, cancel := context.WithTimeout(d.ctx, wait)
+		q.batchWaiters.waitUntil(ctx, &q.mu, cannotGrow)
+		cancel()
+	}
+	return false
+}
+
+// A bisector finds the bad item of a batch that fails as a whole. Every item of
+// such a batch is a suspect, and remembers how many suspects there were. It is
+// retried in a batch of half that size, until it succeeds or fails alone.
+type bisector[T comparable] struct {
+	batchSize   int
+	maxAttempts int
+	successes   int // successful calls with suspects since a batch last failed
+}
+
+// observe records the result of one call, before it is settled.
+func (b *bisector[T]) observe(attempts []attempt[T]) {
+	switch first := &attempts[0]; {
+	case first.succeeded() && first.entry.suspects() > 0:
+		b.successes++
+	case !first.succeeded() && first.outcome.suspects > 0:
+		b.successes = 0
+	}
+}
+
+// maxBatchSize returns the size of the largest batch that e may be part of.
+func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
+	switch {
+	case e.suspects() == 0:
+		return b.batchSize
+	case b.maxAttempts != noMaxAttempts && e.history().failures >= b.maxAttempts-1:
+		return 1 // this attempt is the last
+	default:
+		// An outage bisects every batch down to single items. If suspects then
+		// succeed call after call, they were not to blame, so let batches grow.
+		return max((e.suspects()+1)/2, b.successes/2)
+	}
+}
+
+// attemptLimit returns the limit on attempts that applies to a failure. An item
+// is not discarded while another may be to blame, unless retries are disabled.
+func (b *bisector[T]) attemptLimit(o *outcome) int {
+	if o.suspects > 1 && b.maxAttempts > 1 {
+		return noMaxAttempts
+	}
+	return b.maxAttempts
+}
