@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -160,16 +159,4 @@ func formatCount[N int | uint64](n N) string {
 		return fmt.Sprint(n)
 	}
 	return fmt.Sprintf("%s,%03d", formatCount(n/1000), n%1000)
-}
-
-// formatRate formats a rate, with fewer decimals the larger it is.
-func formatRate(rate float64) string {
-	switch {
-	case rate < 9.995: // rounds to less than 10
-		return fmt.Sprintf("%.2f", rate)
-	case rate < 99.95: // rounds to less than 100
-		return fmt.Sprintf("%.1f", rate)
-	default:
-		return formatCount(uint64(math.Round(rate)))
-	}
 }

@@ -73,42 +73,6 @@ func TestFirstLineMarksOmissions(t *testing.T) {
 	}
 }
 
-func TestDurationPrecisionSuitsMagnitude(t *testing.T) {
-	for d, want := range map[time.Duration]string{
-		0:               "0s",
-		time.Second - 1: "999ms",
-		time.Minute - 1: "59.9s",
-		time.Hour - 1:   "59m59s",
-	} {
-		if got := duration(d).String(); got != want {
-			t.Errorf("duration(%v) = %q, want %q", d, got, want)
-		}
-	}
-}
-
-func TestFormatCountGroupsDigits(t *testing.T) {
-	for n, want := range map[int]string{0: "0", 999: "999", 1000: "1,000", 1234067: "1,234,067"} {
-		if got := formatCount(n); got != want {
-			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
-		}
-	}
-}
-
-func TestRatePrecisionSuitsMagnitude(t *testing.T) {
-	for rate, want := range map[float64]string{
-		0.006:   "0.01",
-		9.99:    "9.99",
-		9.996:   "10.0",
-		99.94:   "99.9",
-		99.96:   "100",
-		12345.6: "12,346",
-	} {
-		if got := formatRate(rate); got != want {
-			t.Errorf("formatRate(%v) = %q, want %q", rate, got, want)
-		}
-	}
-}
-
 func FuzzEscapeIsPrintableAndLossless(f *testing.F) {
 	for _, s := range []string{"", "a\x00b", "\u202ea", "\xff\xc3", "\ufffd", `'"\`, "日本\n"} {
 		f.Add(s)

@@ -102,10 +102,11 @@ func get(t testing.TB, p *debugpage.Page, query string) string {
 
 var (
 	markupPattern = regexp.MustCompile(`(?s)<script.*?</script>|<style.*?</style>|<[^>]*>`)
-	rowPattern    = regexp.MustCompile(`(?s)<tr>\s*(<t[dh].*?</t[dh]>)(.*?)</tr>`)
-	cellPattern   = regexp.MustCompile(`(?s)data-label="([^"]*)">(.*?)</td>`)
 	linkPattern   = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 )
+
+// queueColumns is the heading of the table of queues.
+const queueColumns = "Queue Oldest Processing Ready Scheduled Delayed Failing Discarded Adds/s Completed/s"
 
 // visibleText returns the text of an HTML page, with white space collapsed.
 func visibleText(page string) string {
@@ -120,32 +121,6 @@ func links(page string) []string {
 		urls = append(urls, html.UnescapeString(match[1]))
 	}
 	return urls
-}
-
-// cells maps column labels to the text in a table row.
-type cells map[string]string
-
-// checkRow checks the first table row that begins with the given heading. It
-// ignores the columns that are not in want.
-func checkRow(t *testing.T, page, heading string, want cells) {
-	t.Helper()
-	for _, row := range rowPattern.FindAllStringSubmatch(page, -1) {
-		first, rest := row[1], row[2]
-		if visibleText(first) != heading {
-			continue
-		}
-
-		got := make(cells)
-		for _, cell := range cellPattern.FindAllStringSubmatch(rest, -1) {
-			label, content := cell[1], cell[2]
-			if _, ok := want[label]; ok {
-				got[label] = visibleText(content)
-			}
-		}
-		checkEqual(t, "row "+heading, got, want)
-		return
-	}
-	t.Errorf("page has no row %q; got:\n%.1500s", heading, visibleText(page))
 }
 
 func checkShows(t *testing.T, page string, wants ...string) {

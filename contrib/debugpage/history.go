@@ -19,8 +19,8 @@ const (
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
-// the charts and rates, and show whether a queue is stalled and when it last
-// discarded an item.
+// the rates, and show whether a queue is stalled and when it last discarded an
+// item.
 //
 // Without Record, queues are sampled only when the page is requested. Detecting
 // a stall then takes a minute from the first request, and rates require two

@@ -75,7 +75,7 @@ func TestDiscardsAreReportedForAnHour(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		checkShows(t, get(t, p, ""), allClear)
-		checkRow(t, get(t, p, ""), "orders", cells{"Discarded": "2"})
+		checkShows(t, get(t, p, ""), queueColumns+" orders – 0 0 0 0 0 2")
 
 		q.Add("c")
 		synctest.Wait()
@@ -101,7 +101,7 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 		p := new(debugpage.Page)
 		stats := new(fixedStats)
 		must(t, debugpage.WatchStats(p, "q", stats))
-		checkShows(t, get(t, p, "queue=q"), "Completed/s – no data yet")
+		checkShows(t, get(t, p, ""), queueColumns+" q – – – – – – 0 – –")
 
 		time.Sleep(10 * time.Second)
 		*stats = fixedStats{
@@ -113,17 +113,8 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 			Adds:       60,
 			Completed:  70,
 		}
-		checkRow(t, get(t, p, ""), "q failing", cells{
-			"Processing":  "1",
-			"Ready":       "2",
-			"Scheduled":   "3",
-			"Delayed":     "4",
-			"Failing":     "5",
-			"Adds/s":      "6.00",
-			"Completed/s": "7.00",
-		})
-		checkShows(t, get(t, p, "queue=q"),
-			"Processing 1", "Ready 2", "Scheduled 3", "Delayed 4", "Failing 5",
-			"Adds/s 6.00", "Completed/s 7.00")
+		for _, query := range []string{"", "queue=q"} {
+			checkShows(t, get(t, p, query), queueColumns+" q failing – 1 2 3 4 5 0 6.00 7.00")
+		}
 	})
 }

@@ -26,7 +26,7 @@ func TestPausedQueueIsReportedEvenWhenEmpty(t *testing.T) {
 		checkShows(t, page, "1 paused – Queues", "1 queue is paused", "orders (0 ready)")
 		checkOmits(t, page, allClear)
 	}
-	checkShows(t, get(t, p, ""), "Ready trend orders paused") // the first row
+	checkShows(t, get(t, p, ""), queueColumns+" orders paused") // the first row
 
 	resume()
 	checkShows(t, get(t, p, ""), allClear)
@@ -44,7 +44,7 @@ func TestItemIsStuckFromThresholdUntilDone(t *testing.T) {
 
 		time.Sleep(time.Nanosecond)
 		checkShows(t, get(t, p, ""), "1 stuck – Queues")
-		checkRow(t, get(t, p, ""), "slow", cells{"Queue": "orders", "Age": "1m0s"})
+		checkShows(t, get(t, p, ""), "Item Queue Age slow orders 1m0s")
 		checkOmits(t, get(t, p, ""), allClear)
 		checkShows(t, get(t, p, "queue=orders"), "orders stuck", "1m0s slow")
 

@@ -217,7 +217,6 @@ func TestReportsAreBuiltOneAtATime(t *testing.T) {
 	})
 }
 
-// The browser tests check many more inputs against a real HTML parser.
 func TestUntrustedTextIsEscaped(t *testing.T) {
 	// The filter form echoes its input, which may contain control characters.
 	formValue := regexp.MustCompile(` value="[^"]*"`)

@@ -4,9 +4,7 @@ import (
 	_ "embed"
 	"fmt"
 	"html/template"
-	"math"
 	"slices"
-	"strings"
 )
 
 // The style sheet and the script are inlined, so the page needs only one URL.
@@ -125,7 +123,7 @@ func (qr *queueReport) CompletionRate() string { return qr.rate(completed) }
 
 func (qr *queueReport) rate(c counter) string {
 	if rate, ok := qr.observation.recentRate(c); ok {
-		return formatRate(rate)
+		return fmt.Sprintf("%.2f", rate)
 	}
 	return noValue
 }
@@ -151,149 +149,4 @@ func (qr *queueReport) Counters() []counterRow {
 		row("Discarded", "failures that will not be retried", func(s sample) uint64 { return s.Discarded }),
 		row("Unmatched Dones", "calls to Done without a Get", func(s sample) uint64 { return s.UnmatchedDones }),
 	}
-}
-
-// ReadyChart returns the chart for the queue's row in the overview.
-func (qr *queueReport) ReadyChart() chart {
-	ready := qr.observation.gaugeSeries(func(s sample) float64 { return float64(s.Ready) })
-	return ready.draw(ready.peak())
-}
-
-// A figure is a current value with a chart of its history.
-type figure struct {
-	Name  string
-	Value string
-	Peak  string // empty if the chart has no data
-	Chart chart
-}
-
-// Figures returns the figures for the queue's page.
-func (qr *queueReport) Figures() []figure {
-	// The rates share a scale, to show whether the workers are keeping up.
-	addRates := qr.observation.rateSeries(adds)
-	completionRates := qr.observation.rateSeries(completed)
-	top := max(addRates.peak(), completionRates.peak())
-
-	return []figure{
-		qr.gaugeFigure("Ready", func(s sample) int { return s.Ready }),
-		qr.gaugeFigure("Processing", func(s sample) int { return s.Processing }),
-		rateFigure("Adds/s", qr.AddRate(), addRates, top),
-		rateFigure("Completed/s", qr.CompletionRate(), completionRates, top),
-		qr.gaugeFigure("Scheduled", func(s sample) int { return s.Scheduled }),
-		qr.gaugeFigure("Delayed", func(s sample) int { return s.Delayed }),
-		qr.gaugeFigure("Failing", func(s sample) int { return s.Failing }),
-		qr.gaugeFigure("Persistently failing", func(s sample) int { return s.PersistentlyFailing }),
-	}
-}
-
-func (qr *queueReport) gaugeFigure(name string, gauge func(sample) int) figure {
-	values := qr.observation.gaugeSeries(func(s sample) float64 { return float64(gauge(s)) })
-	return figure{
-		Name:  name,
-		Value: qr.Gauge(gauge(qr.observation.current)),
-		Peak:  qr.Gauge(int(values.peak())),
-		Chart: values.draw(values.peak()),
-	}
-}
-
-func rateFigure(name, value string, rates series, top float64) figure {
-	f := figure{Name: name, Value: value, Chart: rates.draw(top)}
-	if len(rates) > 0 {
-		f.Peak = formatRate(rates.peak())
-	}
-	return f
-}
-
-const (
-	// columnPeriod is the time that one column of a chart covers. It is longer
-	// than sampleInterval so that a late sample does not leave a gap.
-	columnPeriod = 2 * sampleInterval
-
-	// The size of a chart in SVG units. Each column is one unit wide.
-	chartWidth  = int(retention / columnPeriod)
-	chartHeight = 28
-)
-
-// A series maps the columns of a chart to their values. Columns without data are
-// absent, and the last column is the present.
-type series map[int]float64
-
-// peak returns the greatest value, or zero if there is none.
-func (s series) peak() float64 {
-	var peak float64
-	for _, v := range s {
-		peak = max(peak, v)
-	}
-	return peak
-}
-
-// column returns the column that s belongs to, and reports whether the column is
-// on the chart. Columns start at fixed times, so a chart keeps its shape as it
-// scrolls.
-func (o *observation) column(s sample) (int, bool) {
-	age := o.current.at.Truncate(columnPeriod).Sub(s.at.Truncate(columnPeriod))
-	age = max(age, 0) // the wall clock may have been set back
-	x := chartWidth - 1 - int(age/columnPeriod)
-	return x, x >= 0
-}
-
-// gaugeSeries returns the peak of a gauge in each column.
-func (o *observation) gaugeSeries(gauge func(sample) float64) series {
-	values := series{chartWidth - 1: gauge(o.current)}
-	for _, s := range o.samples {
-		if x, ok := o.column(s); ok {
-			values[x] = max(values[x], gauge(s))
-		}
-	}
-	return values
-}
-
-// rateSeries returns the rate of a counter between adjacent columns.
-func (o *observation) rateSeries(c counter) series {
-	latest := make(map[int]sample)
-	for _, s := range o.samples {
-		if x, ok := o.column(s); ok {
-			latest[x] = s
-		}
-	}
-
-	rates := make(series)
-	for x, to := range latest {
-		if from, ok := latest[x-1]; ok {
-			rates[x] = c.rate(from, to)
-		}
-	}
-	return rates
-}
-
-// A chart is a bar chart in SVG.
-type chart struct {
-	Width, Height int
-	Path          string
-}
-
-// draw draws s on a vertical scale from zero to top. A value of zero appears as
-// a thin line, which distinguishes it from missing data.
-func (s series) draw(top float64) chart {
-	var heights [chartWidth]int
-	for x, v := range s {
-		heights[x] = 1
-		if v > 0 {
-			heights[x] += int(math.Ceil(v / top * (chartHeight - 1)))
-		}
-	}
-
-	// Trace the outline of the bars from left to right.
-	var path strings.Builder
-	fmt.Fprintf(&path, "M0 %d", chartHeight)
-	previous := 0
-	for x, height := range heights {
-		if height != previous {
-			fmt.Fprintf(&path, "H%dV%d", x, chartHeight-height)
-		}
-		previous = height
-	}
-	fmt.Fprintf(&path, "H%dV%dZ", chartWidth, chartHeight)
-
-	return chart{Width: chartWidth, Height: chartHeight, Path: path.String()}
 }
