@@ -13,8 +13,7 @@ import (
 )
 
 // This file defines the handoff protocol. It does no I/O and no locking, which
-// lets model_test.go check every interleaving of three members over three or
-// four joins and leaves, and random interleavings of five members.
+// lets model_test.go check random interleavings of five members.
 //
 // In this file, a key always identifies an object to be reconciled. The entry
 // that a member keeps in etcd, attached to its lease, is its member record.

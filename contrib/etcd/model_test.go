@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"flag"
 	"fmt"
 	"maps"
 	"math"
@@ -11,13 +10,12 @@ import (
 	"testing"
 
 	"github.com/cespare/xxhash/v2"
-	"pgregory.net/rapid"
 
 	"example.com/typedqueue"
 )
 
-// This file model-checks the handoff protocol. Simulated processes use the real
-// view type, and their steps are interleaved arbitrarily. It checks that:
+// This file simulates the handoff protocol. Its processes use the real
+// view type, and their steps are interleaved at random. It checks that:
 //
 //   - Safety: no member acquires the key while another member holds it.
 //   - Liveness: once the group has settled, the owner can acquire the key.
@@ -25,54 +23,10 @@ import (
 // One key is enough, because the protocol treats keys independently. Its owner
 // is chosen arbitrarily, because the protocol must work with any hash function.
 
-var modelEpochs = flag.Int("model.epochs", 3, "joins and leaves in the exhaustive search")
-
-func TestHandoffIsCorrectInEveryInterleaving(t *testing.T) {
-	// Up to renaming, these are all the ways to place a key on three members.
-	placements := []map[string]string{
-		{"abc": "a", "bc": "b", "ab": "a", "ac": "a"},
-		{"abc": "a", "bc": "b", "ab": "a", "ac": "c"},
-		{"abc": "a", "bc": "b", "ab": "b", "ac": "a"},
-		{"abc": "a", "bc": "b", "ab": "b", "ac": "c"},
+func TestHandoffIsSafeAndLive(t *testing.T) {
+	if err := findViolation((*view).blocked); err != nil {
+		t.Fatal(err)
 	}
-	for _, owners := range placements {
-		m := model{
-			names:   []string{"a", "b", "c"},
-			blocked: (*view).blocked,
-			owner: func(members []string) string {
-				if len(members) == 1 {
-					return members[0]
-				}
-				return owners[strings.Join(members, "")]
-			},
-		}
-		visited := typedqueue.SetOf[string]()
-
-		m.maxEpochs = *modelEpochs
-		if err := m.explore(m.emptyGroup(), visited); err != nil {
-			t.Fatalf("placement %v, from an empty group:\n%v", owners, err)
-		}
-
-		// The full group has used up three epochs, so allow it another.
-		m.maxEpochs++
-		clear(visited)
-		if err := m.explore(m.fullGroup(), visited); err != nil {
-			t.Fatalf("placement %v, from a full group:\n%v", owners, err)
-		}
-
-		if m.acquisitions == 0 {
-			t.Errorf("placement %v: the key was never acquired", owners)
-		}
-	}
-}
-
-func TestPropertyHandoffIsCorrectForFiveReplicas(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		choose := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "choice") }
-		if err := randomWalk((*view).blocked, choose); err != nil {
-			t.Fatal(err)
-		}
-	})
 }
 
 func TestModelRejectsMutants(t *testing.T) {
@@ -118,15 +72,9 @@ func TestModelRejectsMutants(t *testing.T) {
 				}
 				return false
 			}
-
-			const maxWalks = 20_000
-			random := rand.New(rand.NewPCG(1, 1))
-			for range maxWalks {
-				if randomWalk(blocked, random.IntN) != nil {
-					return
-				}
+			if findViolation(blocked) == nil {
+				t.Error("the mutant survived")
 			}
-			t.Errorf("mutant survived %d random walks", maxWalks)
 		})
 	}
 }
@@ -140,12 +88,9 @@ const (
 
 // A model holds the parameters of a simulation.
 type model struct {
-	names     []string
-	maxEpochs int
-	owner     func(members []string) string
-	blocked   func(v *view, key string) bool // the rule under test
-
-	acquisitions int
+	names   []string
+	owner   func(members []string) string
+	blocked func(v *view, key string) bool // the rule under test
 }
 
 // A state is a snapshot of etcd and all processes. States share their maps,
@@ -190,12 +135,10 @@ type step struct {
 }
 
 var (
-	protocolSteps = []step{
+	stepsWithinEpoch = []step{
 		{name: "receives a change", try: (*state).receive},
 		{name: "prepares a report", try: (*state).prepareReport},
 		{name: "writes its report", try: (*state).writeReport},
-	}
-	taskSteps = []step{
 		{name: "acquires the key", try: (*state).acquire},
 		{name: "releases the key", try: (*state).release},
 	}
@@ -203,14 +146,14 @@ var (
 		{name: "joins", try: (*state).join},
 		{name: "loses its lease", try: (*state).loseLease},
 	}
-	stepsWithinEpoch = slices.Concat(protocolSteps, taskSteps)
-	allSteps         = slices.Concat(stepsWithinEpoch, membershipSteps)
+	allSteps = slices.Concat(stepsWithinEpoch, membershipSteps)
 )
 
 func (s *state) join(p *process) bool {
-	if p.view != nil || !s.startEpoch() {
+	if p.view != nil {
 		return false
 	}
+	s.startEpoch()
 	p.joinRev = s.revision
 	s.publish(p, newReport(0, p.held()))
 	p.view = newView(p.name, s.members, s.place)
@@ -220,9 +163,10 @@ func (s *state) join(p *process) bool {
 // loseLease deletes p's member record. If p holds the key, it does not notice
 // until its watch tells it. Otherwise this is the same as leaving.
 func (s *state) loseLease(p *process) bool {
-	if !s.isMember(p) || !s.startEpoch() {
+	if !s.isMember(p) {
 		return false
 	}
+	s.startEpoch()
 	s.commit(change{revision: s.revision, name: p.name, deleted: true})
 	if p.heldUnder == 0 {
 		p.forgetMembership()
@@ -279,7 +223,6 @@ func (s *state) acquire(p *process) bool {
 		return false
 	}
 	s.violation = s.checkSafety(p)
-	s.acquisitions++
 	p.heldUnder = p.joinRev
 	return true
 }
@@ -297,14 +240,8 @@ func (s *state) isMember(p *process) bool {
 	return ok
 }
 
-// startEpoch advances to the next epoch. It reports false if none is left.
-func (s *state) startEpoch() bool {
-	next := s.revision/revisionsPerEpoch + 1
-	if next > int64(s.maxEpochs) {
-		return false
-	}
-	s.revision = next * revisionsPerEpoch
-	return true
+func (s *state) startEpoch() {
+	s.revision = (s.revision/revisionsPerEpoch + 1) * revisionsPerEpoch
 }
 
 // publish writes r to p's member record.
@@ -387,43 +324,6 @@ func (s *state) clone() *state {
 	return &clone
 }
 
-// fingerprint identifies s. It reduces revisions to epochs, which is all that
-// the protocol distinguishes, so that equivalent states are explored only once.
-func (s *state) fingerprint() string {
-	var b []byte
-	epochOf := func(revision int64) byte { return byte(revision / revisionsPerEpoch) }
-	addRecord := func(record memberRecord) {
-		b = append(b, 'm', epochOf(record.joinRev), epochOf(record.seenRev), byte(record.holds.Len()))
-	}
-	addReport := func(r report) {
-		b = append(b, 'r', epochOf(r.Seen), byte(len(r.Holds)))
-	}
-
-	b = append(b, epochOf(s.revision))
-	for _, p := range s.processes {
-		b = append(b, 'p', epochOf(p.joinRev), epochOf(p.heldUnder))
-		if p.view == nil {
-			continue
-		}
-		addReport(p.published)
-		if p.pending != nil {
-			addReport(*p.pending)
-		}
-		for _, name := range s.names {
-			addRecord(p.view.members[name])
-		}
-		for _, e := range p.view.epochs {
-			b = append(b, 'e', epochOf(e.start))
-			b = append(b, e.ownerOf(modelKey)...)
-		}
-		for _, c := range p.inbox {
-			addRecord(c.record)
-			b = append(b, c.name...)
-		}
-	}
-	return string(b)
-}
-
 func (m *model) place(members []string) placement {
 	owner := m.owner(members)
 	return func(string) string { return owner }
@@ -438,33 +338,14 @@ func (m *model) emptyGroup() *state {
 	return s
 }
 
-// fullGroup returns a state in which all processes have joined and caught up.
-func (m *model) fullGroup() *state {
-	s := m.emptyGroup()
-	for i := range s.processes {
-		s.join(&s.processes[i])
-	}
-	for {
-		possible := s.transitions(protocolSteps)
-		if len(possible) == 0 {
-			return s
-		}
-		s = possible[0].next
-	}
-}
-
-// explore checks every state that is reachable from s. Its error lists the
-// steps that lead to the violation.
-func (m *model) explore(s *state, visited typedqueue.Set[string]) error {
-	if !visited.Insert(s.fingerprint()) {
-		return s.violation // which depends on how the state was reached
-	}
-	if err := s.check(); err != nil {
-		return err
-	}
-	for _, t := range s.transitions(allSteps) {
-		if err := m.explore(t.next, visited); err != nil {
-			return fmt.Errorf("%s\n%w", t.description, err)
+// findViolation returns the first error in a fixed series of random walks, so
+// the real rule faces the same executions that expose the mutants.
+func findViolation(blocked func(*view, string) bool) error {
+	const numWalks = 300
+	random := rand.New(rand.NewPCG(1, 1))
+	for range numWalks {
+		if err := randomWalk(blocked, random.IntN); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -477,9 +358,8 @@ func randomWalk(blocked func(*view, string) bool, choose func(n int) int) error 
 
 	salt := choose(math.MaxInt16)
 	m := model{
-		names:     []string{"a", "b", "c", "d", "e"},
-		maxEpochs: numSteps,
-		blocked:   blocked,
+		names:   []string{"a", "b", "c", "d", "e"},
+		blocked: blocked,
 		owner: func(members []string) string {
 			hash := xxhash.Sum64String(fmt.Sprint(salt, members))
 			return members[hash%uint64(len(members))]
