@@ -21,12 +21,12 @@ func add(item string) operation {
 
 		switch {
 		case s.queue.ShuttingDown():
-			s.logf("admitLocked", "Item %s is rejected because the queue has shut down.", item)
+			s.logf("Add", "Item %s is rejected because the queue has shut down.", item)
 		case statusOf(s.previous, item).inBackoff():
-			s.logf("addLocked",
+			s.logf("Add",
 				"Item %s is added during its backoff. The retry covers this change too.", item)
 		default:
-			s.logAddition("addLocked", item, "added")
+			s.logAddition("Add", item, "added")
 		}
 		return true
 	}
@@ -39,7 +39,7 @@ func addAfter(item string) operation {
 
 		switch before := statusOf(s.previous, item); {
 		case s.queue.ShuttingDown():
-			s.logf("admitLocked", "Item %s is rejected because the queue has shut down.", item)
+			s.logf("AddAfter", "Item %s is rejected because the queue has shut down.", item)
 		case before.waiting && !before.inBackoff():
 			s.logf("AddAfter", "Item %s is already scheduled. The earlier deadline wins.", item)
 		default:
@@ -57,7 +57,7 @@ func get(worker int) operation {
 			return false
 		}
 		s.working[worker] = item
-		s.logf("getLocked", "Worker %d gets item %s, which moves from dirty to processing.", worker, item)
+		s.logf("TryGet", "Worker %d gets item %s, which moves from dirty to processing.", worker, item)
 		return true
 	}
 }
@@ -75,7 +75,7 @@ func done(worker int) operation {
 		case after.waiting:
 			consequence = "It is still scheduled for later."
 		}
-		s.logf("doneLocked", "Worker %d is done with item %s. %s", worker, item, consequence)
+		s.logf("Done", "Worker %d is done with item %s. %s", worker, item, consequence)
 	})
 }
 

@@ -23,27 +23,18 @@ func interveneAll(p *player, ops ...operation) {
 	}
 }
 
-// captions returns the text of p's events, oldest first. It also checks that
-// their links to the queue's source work.
-func captions(t *testing.T, p *player) []string {
-	t.Helper()
+// captions returns the text of p's events, oldest first.
+func captions(p *player) []string {
 	var texts []string
 	for _, e := range slices.Backward(p.view().Events) {
 		texts = append(texts, e.Text)
-		if e.Method == "" {
-			continue
-		}
-		l, err := findMethod(e.Method)
-		if err != nil || !strings.Contains(l.Method, ") "+e.Method+"(") {
-			t.Errorf("findMethod(%q) = %q, %v, want its declaration", e.Method, l.Method, err)
-		}
 	}
 	return texts
 }
 
 func checkCaption(t *testing.T, p *player, want string) {
 	t.Helper()
-	got := captions(t, p)
+	got := captions(p)
 	if len(got) == 0 || !strings.Contains(got[len(got)-1], want) {
 		t.Errorf("captions = %q, want the last to contain %q", got, want)
 	}
@@ -100,7 +91,7 @@ func TestScenariosExplainEachStep(t *testing.T) {
 				time.Sleep(time.Minute)
 
 				want := append([]string{s.intro}, transcripts[s.Name]...)
-				if diff := cmp.Diff(want, captions(t, p)); diff != "" {
+				if diff := cmp.Diff(want, captions(p)); diff != "" {
 					t.Errorf("captions mismatch (-want +got):\n%s", diff)
 				}
 			})

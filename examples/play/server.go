@@ -16,17 +16,16 @@ import (
 //go:embed play.css play.js
 var staticFiles embed.FS
 
-//go:embed play.html source.html
-var templateFiles embed.FS
+//go:embed play.html
+var pageHTML string
 
-var templates = template.Must(template.ParseFS(templateFiles, "*.html"))
+var pageTemplate = template.Must(template.New("page").Parse(pageHTML))
 
 func newHandler(p *player) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(staticFiles))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { p.renderPage(w) })
 	mux.HandleFunc("GET /events", p.serveEvents)
-	mux.HandleFunc("GET /source/{method}", serveSource)
 
 	mux.Handle("POST /pause", button(p.togglePause))
 	mux.Handle("POST /step", button(p.pauseAndStep))
@@ -109,11 +108,8 @@ func writeEvent(w http.ResponseWriter, data string) error {
 }
 
 func (p *player) renderPage(w io.Writer) {
-	render(w, "play.html", map[string]any{"Scenarios": scenarios, "Items": items, "View": p.view()})
-}
-
-func render(w io.Writer, name string, data any) {
-	if err := templates.ExecuteTemplate(w, name, data); err != nil {
-		log.Printf("rendering %s: %v", name, err)
+	data := map[string]any{"Scenarios": scenarios, "Items": items, "View": p.view()}
+	if err := pageTemplate.Execute(w, data); err != nil {
+		log.Printf("rendering the page: %v", err)
 	}
 }

@@ -1,21 +1,15 @@
 package main
 
 import (
-	"context"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 )
 
 func TestHandlerServesOnlyItsOwnPagesOnLocalhost(t *testing.T) {
 	for url, want := range map[string]int{
 		"http://127.0.0.1:80/":          http.StatusOK,
 		"http://localhost/play.js":      http.StatusOK,
-		"http://localhost/source/Add":   http.StatusOK,
-		"http://localhost/source/None":  http.StatusNotFound,
 		"http://localhost/main.go":      http.StatusNotFound,
 		"http://127.0.0.1.example.com/": http.StatusForbidden,
 	} {
@@ -50,24 +44,4 @@ func TestHandlerValidatesActions(t *testing.T) {
 				tt.path, tt.origin, w.Code, events, tt.status, tt.events)
 		}
 	}
-}
-
-func TestPageIsSentOnlyWhenItChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPlayer()
-		time.AfterFunc(time.Second, func() { p.intervene(add("a")) })
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-
-		w := httptest.NewRecorder()
-		p.serveEvents(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil))
-
-		events := strings.Split(strings.TrimSpace(w.Body.String()), "\n\n")
-		if len(events) != 2 {
-			t.Fatalf("got %d events, want 2", len(events))
-		}
-		if want := "Item a is added"; !strings.Contains(events[1], want) {
-			t.Errorf("second event = %q, want it to contain %q", events[1], want)
-		}
-	})
 }

@@ -80,7 +80,7 @@ func (s *simulation) workerOf(item string) int {
 	return 0
 }
 
-// logf records an event that links to the named method of the queue.
+// logf records an event caused by the named method of the queue.
 func (s *simulation) logf(method, format string, args ...any) {
 	e := event{Text: fmt.Sprintf(format, args...), Method: method}
 	if len(s.events) > 0 {
@@ -115,7 +115,7 @@ func (s *simulation) logDueItems() (found bool) {
 		// If an item had two deadlines, it is now waiting for the later one.
 		after := statusOf(current, before.Item)
 		if !after.waiting || after.dueIn > before.DueIn {
-			s.logAddition("expireDeadlines", before.Item, "due")
+			s.logAddition("", before.Item, "due")
 			found = true
 		}
 	}

@@ -58,15 +58,6 @@ func (q *tracedQueue) Add(ctx context.Context, item string) {
 	q.queue.Add(item)
 }
 
-// Cancel is like [typedqueue.Queue.Cancel] but also forgets the item's causes.
-func (q *tracedQueue) Cancel(item string) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	delete(q.causes, item)
-	return q.queue.Cancel(item)
-}
-
 // A processFunc makes one attempt on an item.
 type processFunc func(ctx context.Context, item string) error
 

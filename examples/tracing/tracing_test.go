@@ -78,11 +78,6 @@ func (q *testQueue) run(ctx context.Context, first func() error) []sdktrace.Read
 func TestAttemptsLinkToTheirCauses(t *testing.T) {
 	const item = "order"
 	requestB := func(q *testQueue) { q.request(item, "b") }
-	cancelThenRequestB := func(q *testQueue) {
-		q.request(item, "canceled")
-		q.Cancel(item)
-		q.request(item, "b")
-	}
 
 	// Each test begins with a request named "a".
 	tests := []struct {
@@ -122,11 +117,6 @@ func TestAttemptsLinkToTheirCauses(t *testing.T) {
 			name: "requeued",
 			err:  typedqueue.RequeueAfter(0),
 			want: [][]string{{"a"}, {"a"}},
-		},
-		{
-			name:   "canceled while processing",
-			during: cancelThenRequestB,
-			want:   [][]string{{"a"}, {"b"}},
 		},
 		{
 			name:   "too many causes",
