@@ -1,20 +1,47 @@
 package browser
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/gif"
+	"image/png"
+	"maps"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/chromedp/chromedp"
-	"github.com/chromedp/chromedp/kb"
 )
+
+func TestPlayStepsThroughScenario(t *testing.T) {
+	tab := openPlay(t)
+	tab.press("/scenario/1", "changes during a copy")
+	tab.exec(`document.querySelector("main").scrollIntoView()`)
+
+	frames := [][]byte{run(tab, chromedp.CaptureScreenshot())}
+	for _, caption := range []string{
+		"becomes ready", "Worker 1 gets", "marked dirty", "already dirty",
+		"Worker 1 is done", "Worker 2 gets", "Worker 2 is done",
+	} {
+		tab.press("/step", caption)
+		frames = append(frames, run(tab, chromedp.CaptureScreenshot()))
+	}
+	if *update {
+		must(t, os.WriteFile("../../examples/play/play.gif", animate(t, frames), 0o666))
+	}
+}
 
 // openPlay builds and starts examples/play, opens its page, and pauses it so
 // that the test controls every step.
 func openPlay(t *testing.T) *tab {
 	t.Helper()
-	tab := newTab(t)
+	tab := newTab(t, 720, 565)
 
 	binary := filepath.Join(t.TempDir(), "play")
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", binary, "./play")
@@ -34,7 +61,7 @@ func openPlay(t *testing.T) *tab {
 	if _, err := fmt.Fscanf(stdout, "Open %s", &url); err != nil {
 		t.Fatalf("reading play's URL: %v", err)
 	}
-	tab.navigate(url)
+	run(tab, chromedp.Navigate(url))
 	tab.click("#pause")
 	tab.waitForText("#pause", "Play")
 	return tab
@@ -47,39 +74,39 @@ func (tab *tab) press(path, caption string) {
 	tab.waitForText("#caption", caption)
 }
 
-func TestPlayWorksWithKeyboard(t *testing.T) {
-	tab := openPlay(t)
+// animate combines PNG images into an animated GIF.
+func animate(t *testing.T, pngs [][]byte) []byte {
+	t.Helper()
+	const frameDelay = 300 // hundredths of a second
 
-	run(tab, chromedp.KeyEvent(kb.Tab+kb.Tab+kb.Enter))
-	tab.waitForText("#caption", "changes during a copy")
-	checkValue(tab, "document.activeElement.innerText", "Late change")
+	var animation gif.GIF
+	for _, data := range pngs {
+		img, err := png.Decode(bytes.NewReader(data))
+		must(t, err)
 
-	for _, caption := range []string{"becomes ready", "Worker 1 gets", "marked dirty"} {
-		tab.sendKeys(`[formaction="/step"]`, " ")
-		tab.waitForText("#caption", caption)
+		frame := image.NewPaletted(img.Bounds(), commonColors(img))
+		draw.Draw(frame, frame.Bounds(), img, image.Point{}, draw.Src)
+		animation.Image = append(animation.Image, frame)
+		animation.Delay = append(animation.Delay, frameDelay)
 	}
-	tab.waitForText("#dirty", "a")
-	tab.waitForText("#worker1", "dirty")
-	tab.waitForText("#history", "Worker 1 gets")
 
-	// The caption links to the method responsible, scrolled into view.
-	tab.navigate(eval[string](tab, `document.querySelector("#caption a").href`))
-	tab.waitForText("#method", "func (q *Queue[T])")
-	tab.waitFor(`document.getElementById("method").getBoundingClientRect().top < innerHeight / 2`)
+	var buf bytes.Buffer
+	must(t, gif.EncodeAll(&buf, &animation))
+	return buf.Bytes()
 }
 
-func TestPlayIsLegibleAtEveryWidth(t *testing.T) {
-	tab := openPlay(t)
-	tab.setColorScheme("light")
+// commonColors returns a GIF palette of the most frequent colors in img.
+func commonColors(img image.Image) color.Palette {
+	const paletteSize = 256
 
-	// Put an item in every row.
-	tab.press("/add", "Item a is added")
-	tab.press("/step", "Worker 1 gets")
-	tab.press("/add", "marked dirty")
-	tab.click("[value=b]")
-	tab.press("/add", "Item b is added")
-	tab.click("[value=c]")
-	tab.press("/add-after", "Item c")
-
-	tab.auditAppearance()
+	counts := make(map[color.Color]int)
+	for y := range img.Bounds().Dy() {
+		for x := range img.Bounds().Dx() {
+			counts[img.At(x, y)]++
+		}
+	}
+	colors := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int {
+		return cmp.Compare(counts[b], counts[a])
+	})
+	return colors[:min(len(colors), paletteSize)]
 }

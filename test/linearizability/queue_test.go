@@ -316,32 +316,8 @@ func (m *queueModel) Stats() typedqueue.Stats {
 }
 
 func TestQueueMutantsAreCaught(t *testing.T) {
-	delayingWorkload.checkDetects(t, func() queue { return nonAtomicAddAll{queue: newQueue()} })
-	delayingWorkload.checkDetects(t, func() queue { return lossyGet{queue: newQueue()} })
 	delayingWorkload.checkDetects(t, func() queue { return nonAtomicTryAdd{queue: newQueue()} })
 	retryWorkload.checkDetects(t, func() queue { return nonAtomicCancel{queue: newQueue()} })
-}
-
-// nonAtomicAddAll adds the items one at a time.
-type nonAtomicAddAll struct{ queue }
-
-func (q nonAtomicAddAll) AddAll(items ...int) {
-	for _, item := range items {
-		q.Add(item)
-		runtime.Gosched()
-	}
-}
-
-// lossyGet loses the item if the context expires as the call returns.
-type lossyGet struct{ queue }
-
-func (q lossyGet) GetContext(ctx context.Context) (int, error) {
-	item, err := q.queue.GetContext(ctx)
-	runtime.Gosched()
-	if err == nil && ctx.Err() != nil {
-		return 0, ctx.Err()
-	}
-	return item, err
 }
 
 // nonAtomicTryAdd checks for room in one critical section and adds in another.

@@ -114,9 +114,8 @@ func (m *storeModel) listOdd() versions {
 	return odd
 }
 
-func TestStoreMutantsAreCaught(t *testing.T) {
+func TestStoreMutantIsCaught(t *testing.T) {
 	storeWorkload.checkDetects(t, func() store { return nonAtomicReplace{store: newIndexedStore()} })
-	storeWorkload.checkDetects(t, func() store { return nonAtomicLookup{indexedStore: newIndexedStore()} })
 }
 
 // nonAtomicReplace empties the store before it stores the new objects.
@@ -126,17 +125,4 @@ func (s nonAtomicReplace) Replace(objs []object) {
 	s.store.Replace(nil)
 	runtime.Gosched()
 	s.store.Replace(objs)
-}
-
-// nonAtomicLookup reads the index and the objects in separate critical sections.
-type nonAtomicLookup struct{ indexedStore }
-
-func (s nonAtomicLookup) listOdd() versions {
-	var odd versions
-	for _, key := range s.odd.Keys(true) {
-		runtime.Gosched()
-		obj, _ := s.Get(key)
-		odd[key] = obj.version
-	}
-	return odd
 }

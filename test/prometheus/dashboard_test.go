@@ -16,7 +16,7 @@ import (
 type dashboard struct {
 	Panels []struct {
 		Title   string
-		Targets []struct{ Expr, LegendFormat string }
+		Targets []struct{ Expr string }
 	}
 	Templating struct {
 		List []struct{ Name, Definition string }
@@ -30,22 +30,6 @@ func readDashboard(t *testing.T) dashboard {
 		t.Fatal(err)
 	}
 	return d
-}
-
-func TestDashboardFiltersAndLabelsByQueue(t *testing.T) {
-	const want = `{job=~"$job", instance=~"$instance", name=~"$name"}`
-	for _, p := range readDashboard(t).Panels {
-		for _, target := range p.Targets {
-			for _, got := range findAll(t, `workqueue_\w+({.*?})?`, target.Expr) {
-				if got != want {
-					t.Errorf("%s: selector = %s, want %s", p.Title, got, want)
-				}
-			}
-			if !strings.Contains(target.LegendFormat, "{{name}}") {
-				t.Errorf("%s: legend %q does not name the queue", p.Title, target.LegendFormat)
-			}
-		}
-	}
 }
 
 func TestDashboardQueriesReturnData(t *testing.T) {

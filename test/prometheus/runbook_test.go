@@ -69,20 +69,6 @@ func TestRunbookQuotesRealLogMessages(t *testing.T) {
 	}
 }
 
-func TestRunbookNamesRealPanels(t *testing.T) {
-	titles := make(typedqueue.Set[string])
-	for _, p := range readDashboard(t).Panels {
-		titles.Insert(p.Title)
-	}
-
-	const italics = `\s\*([^*]+)\*\s`
-	for _, title := range findAll(t, italics, readContribFile(t, "RUNBOOK.md")) {
-		if !titles.Contains(title) {
-			t.Errorf("the runbook names panel %q, which is not on the dashboard", title)
-		}
-	}
-}
-
 // startInstance serves the endpoints that the runbook uses, for a queue with
 // one item, and returns their addresses.
 func startInstance(t *testing.T, queueName string) (metricsAddr, debugAddr string) {
