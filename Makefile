@@ -36,7 +36,7 @@ lint:
 integration:
 	$(call each,test test/conformance,go test -vet=off -count=1 ./...)
 
-# These checks compile client-go three more times, so CI runs them only nightly.
+# These checks compile client-go again, so CI runs them only nightly.
 compatibility:
 	go -C contrib/kube mod tidy -modfile=newest.mod -diff
 	go -C contrib/kube test -modfile=newest.mod -vet=off -count=1 -timeout=1h ./...

@@ -30,7 +30,7 @@ const metricsInterval = 500 * time.Millisecond
 // A priorityQueue adapts a RateLimitingQueue to controller-runtime's interface.
 //
 // Keep AddWithOpts and ShutDown in sync with their copies in
-// tryout/_patches/priorityqueue, which cannot import this package.
+// test/conformance/testdata/shims, which cannot import this package.
 type priorityQueue[T comparable] struct {
 	typedqueue.RateLimitingQueue[T]
 

@@ -19,11 +19,11 @@ const (
 	withTypedqueue implementation = "typedqueue"
 )
 
-// A workspace is a directory that holds the tryout command, a copy of typedqueue
-// with the mutants, and the test binaries with their output.
+// A workspace is a directory that holds a copy of typedqueue with the mutants, a
+// go.mod that uses the copy, and the test binaries with their output.
 type workspace struct {
 	dir    string
-	commit string // that tryout and the copy were made from
+	commit string // that the copy was made from
 }
 
 func newWorkspace() (workspace, error) {
@@ -42,8 +42,32 @@ func newWorkspace() (workspace, error) {
 	if err := writeMutatedCopy(ws.path("typedqueue")); err != nil {
 		return workspace{}, err
 	}
-	_, err = output("go", "build", "-C", repoRoot+"/contrib/kube", "-o", ws.path("tryout"), "./tryout")
-	return ws, err
+	return ws, ws.writeModfile(filepath.Join(cacheDir, "typedqueue-tryout"))
+}
+
+// writeModfile writes a variant of this module's go.mod that uses the copy of
+// typedqueue and the patched modules, which it puts in modulesDir.
+func (ws workspace) writeModfile(modulesDir string) error {
+	for _, name := range []string{"go.mod", "go.sum"} {
+		if err := copyFile(ws.path(name), name, nil); err != nil {
+			return err
+		}
+	}
+
+	edit := []string{
+		"go", "mod", "edit", "-modfile=" + ws.path("go.mod"),
+		"-require=example.com/typedqueue@v0.0.0",
+		"-replace=example.com/typedqueue=" + ws.path("typedqueue"),
+	}
+	for module := range patches {
+		dir, err := patchModule(modulesDir, module)
+		if err != nil {
+			return err
+		}
+		edit = append(edit, "-replace="+module+"="+dir)
+	}
+	_, err := output(edit...)
+	return err
 }
 
 // currentCommit returns the abbreviated hash of HEAD, with a suffix if any Go
@@ -68,7 +92,7 @@ func (ws workspace) path(elem ...string) string {
 func (ws workspace) build(s suite, impl implementation) ([]testBinary, error) {
 	goTest := []string{"go", "test"}
 	if impl == withTypedqueue {
-		goTest = []string{ws.path("tryout"), "-typedqueue=" + ws.path("typedqueue")}
+		goTest = append(goTest, "-modfile="+ws.path("go.mod"), "-mod=mod")
 	}
 
 	var binaries []testBinary

@@ -29,7 +29,7 @@ type result struct {
 	Passed int
 	Failed []string       `json:",omitempty"`
 	Flaky  []string       `json:",omitempty"` // passed, but not in the first attempt
-	Queues map[string]int // how often tryout's shims logged each event
+	Queues map[string]int // how often the shims logged each event
 
 	Mutated  int            `json:",omitempty"` // packages that ran with the mutants
 	Detected map[string]int `json:",omitempty"` // how many of them failed, by mutant

@@ -90,7 +90,7 @@ func (b testBinary) knownFailure() string {
 type outcome struct {
 	ok       bool            // whether the exit status was zero
 	passed   map[string]bool // for each top-level test that was not skipped
-	queues   map[string]int  // how often tryout's shims logged each event
+	queues   map[string]int  // how often the shims logged each event
 	duration time.Duration
 }
 
@@ -110,8 +110,7 @@ func (b testBinary) run(mutant string, attempt int, timeout time.Duration) (outc
 
 	cmd := exec.Command(b.file, b.flags(timeout, mutant != noMutant)...)
 	cmd.Dir = b.dir
-	cmd.Env = append(cmd.Environ(),
-		"TYPEDQUEUE_INFORMERS=1", "TYPEDQUEUE_TRYOUT="+eventLog, "TYPEDQUEUE_MUTANT="+mutant)
+	cmd.Env = append(cmd.Environ(), "TYPEDQUEUE_EVENTS="+eventLog, "TYPEDQUEUE_MUTANT="+mutant)
 	cmd.Stdout = logFile
 	cmd.Stderr = logFile
 	start := time.Now()

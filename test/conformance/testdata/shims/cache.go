@@ -3,7 +3,6 @@ package cache
 import (
 	"context"
 	"errors"
-	"os"
 	"sync"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -13,17 +12,13 @@ import (
 	"example.com/typedqueue"
 )
 
-// newQueueFIFO returns the queue between an informer's Reflector and its
-// handlers, which is typedqueue's DeltaFIFO if TYPEDQUEUE_INFORMERS is set.
+// newQueueFIFO returns typedqueue's DeltaFIFO as the queue between an informer's
+// Reflector and its handlers.
 func newQueueFIFO(
 	logger klog.Logger, objectType any, known Store, transform TransformFunc,
 	id InformerNameAndResource, metrics InformerMetricsProvider,
 ) (klog.Logger, Queue) {
-	if os.Getenv("TYPEDQUEUE_INFORMERS") == "" {
-		return originalNewQueueFIFO(logger, objectType, known, transform, id, metrics)
-	}
-
-	workqueue.LogTryoutEvent("informer")
+	workqueue.LogShimEvent("informer")
 	fifo := typedqueue.NewDeltaFIFO(keyOf)
 	fifo.KnownObjects = knownObjects{Store: known}
 	return logger, &fifoAdapter{DeltaFIFO: fifo, known: known, transform: transform}

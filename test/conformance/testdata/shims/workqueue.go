@@ -49,21 +49,20 @@ func NewTypedRateLimitingQueueWithConfig[T comparable](
 func keepOriginal(c clock.WithTicker, hasCustomQueue bool) bool {
 	switch {
 	case c != nil && c != (clock.RealClock{}):
-		LogTryoutEvent("custom-clock")
+		LogShimEvent("custom-clock")
 		return true
 	case hasCustomQueue:
-		LogTryoutEvent("custom-queue")
+		LogShimEvent("custom-queue")
 		return true
 	default:
-		LogTryoutEvent("replaced")
+		LogShimEvent("replaced")
 		return false
 	}
 }
 
-// LogTryoutEvent appends event to the log from which tryout makes its report.
-// It does nothing if tryout did not start this process or has already exited.
-func LogTryoutEvent(event string) {
-	f, err := os.OpenFile(os.Getenv("TYPEDQUEUE_TRYOUT"), os.O_APPEND|os.O_WRONLY, 0)
+// LogShimEvent appends event to the log from which the queues are counted.
+func LogShimEvent(event string) {
+	f, err := os.OpenFile(os.Getenv("TYPEDQUEUE_EVENTS"), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		return
 	}
@@ -77,7 +76,7 @@ func newReplacement[T comparable](
 	limiter TypedRateLimiter[T], name string, provider MetricsProvider,
 ) TypedRateLimitingInterface[T] {
 	q := &typedqueue.RateLimitingQueue[T]{Limiter: limiter, RetryOnAdd: true}
-	logExercised := sync.OnceFunc(func() { LogTryoutEvent("exercised") })
+	logExercised := sync.OnceFunc(func() { LogShimEvent("exercised") })
 
 	if provider == nil {
 		provider = globalMetricsProvider
