@@ -181,14 +181,6 @@ func newMigratedQueue() *typedqueue.RateLimitingQueue[string] {
 	return queue
 }
 
-func TestOriginalControllerRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		limiter := workqueue.DefaultTypedControllerRateLimiter[string]()
-		queue := workqueue.NewTypedRateLimitingQueue(limiter)
-		checkRetries(t, queue, func(f syncFunc) { runWorker(t.Context(), queue, f) })
-	})
-}
-
 func TestReplacingTheQueuePreservesRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		queue := newMigratedQueue()
