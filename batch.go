@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 )
 
 // This file contains what only ProcessBatch needs: a result per item, waiting
@@ -89,21 +90,23 @@ func (d *dispatcher[T]) waitBatch(b *batch[T]) bool {
 	if d.config.BatchWait > 0 {
 		q.ready.startTiming()
 	}
-	cannotGrow := func() bool {
+	timeLeft := func() time.Duration {
+		return now().until(q.ready.nonEmptySince.add(d.config.BatchWait))
+	}
+	due := func() bool {
+		full := q.ready.len >= d.config.BatchSize
 		finishing := q.finishing > 0 || q.phase != phaseOpen
 		producersBlocked := q.fullLocked() && q.processing.len == 0
-		return q.ready.len >= d.config.BatchSize || finishing || producersBlocked
+		return full || finishing || producersBlocked || timeLeft() == 0
 	}
 
 	for d.waitReadyLocked(b) {
 		q.wakeGetterLocked() // we take no item yet, so pass the signal on
-
-		wait := now().until(q.ready.nonEmptySince.add(d.config.BatchWait))
-		if wait == 0 || cannotGrow() {
+		if due() {
 			return true
 		}
-		ctx, cancel := context.WithTimeout(d.ctx, wait)
-		q.batchWaiters.waitUntil(ctx, &q.mu, cannotGrow)
+		ctx, cancel := context.WithTimeout(d.ctx, timeLeft())
+		q.batchWaiters.waitUntil(ctx, &q.mu, due)
 		cancel()
 	}
 	return false

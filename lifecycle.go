@@ -257,8 +257,8 @@ func (q *Queue[T]) wakeAfterProgressLocked() {
 	}
 	if q.Capacity > 0 {
 		q.wakeAdderLocked()
-		q.batchWaiters.broadcast() // if no room was freed, a batch cannot grow
 	}
+	q.batchWaiters.broadcast()
 }
 
 // wakeAllLocked makes every waiting goroutine recheck its condition.

@@ -318,9 +318,7 @@ func noWorkerIdles(t *rapid.T) {
 			pauses--
 		case opGet:
 			processing[simGroup(e.item)]++
-			maps.DeleteFunc(availableSince, func(item int, _ time.Duration) bool {
-				return item == e.item || atLimit(item)
-			})
+			delete(availableSince, e.item)
 		case opDone:
 			processing[simGroup(e.item)]--
 		case opCancel:

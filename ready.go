@@ -113,6 +113,8 @@ func (r *readyQueue[T]) releaseGroupSlot(e *entry[T]) bool {
 	if g.inRotation {
 		r.rotation.remove(g)
 		g.inRotation = false
+	} else if g.ready.len > 0 {
+		r.nonEmptySince = 0 // the limit has held these entries back long enough
 	}
 	g.processing--
 	r.updateGroup(g)

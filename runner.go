@@ -22,7 +22,8 @@ import (
 //   - [Runner.RunUntilIdle], for a job whose items are already in the queue.
 //   - [Runner.RunWhile], for a job that streams its input, or a service that
 //     must finish what it has accepted.
-//   - [Runner.Run], for a controller, which rediscovers its work at each start.
+//   - [Runner.Run], for periodic work or a controller, whose items are
+//     rediscovered at each start.
 //
 // A call is one invocation of Process or ProcessBatch. It makes one attempt on
 // each item that it is given.
@@ -65,11 +66,10 @@ type Runner[T comparable] struct {
 	// BatchWait is the longest that a ready item waits for its batch to fill.
 	// It waits in the queue, where it can still be deduplicated or canceled.
 	// Zero or less means that a worker takes whatever is ready. BatchWait is
-	// unused without ProcessBatch. The wait may start over for an item that
-	// MaxPerGroup has held back.
+	// unused without ProcessBatch.
 	//
-	// A batch starts early once BatchSize items are ready, counting any that
-	// MaxPerGroup holds back, or if the queue's Capacity keeps it from growing.
+	// A batch starts early once BatchSize items are ready, or if the queue's
+	// Capacity or MaxPerGroup keeps it from growing.
 	// There is no wait during RunUntilIdle, Drain or the end of RunWhile, or
 	// after a shutdown.
 	BatchWait time.Duration
@@ -142,7 +142,7 @@ type Runner[T comparable] struct {
 // Unfinished items stay in the queue, for [Queue.Remaining] or, if the queue is
 // still open, for another run.
 //
-// Cancellation is the normal way for a service to end, so it typically calls:
+// Cancellation is the normal way for Run to end, so a typical call is:
 //
 //	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 //	defer stop()
