@@ -341,6 +341,9 @@ func (p *priorityQueue[E]) removeFromLevel(i int, e E) {
 // search returns the index at which a level is or belongs.
 func (p *priorityQueue[E]) search(priority, load int) (i int, found bool) {
 	return slices.BinarySearchFunc(p.levels, priority, func(l level[E], priority int) int {
-		return cmp.Or(cmp.Compare(l.priority, priority), cmp.Compare(load, l.load))
+		if l.priority != priority {
+			return cmp.Compare(l.priority, priority)
+		}
+		return cmp.Compare(load, l.load)
 	})
 }
