@@ -26,7 +26,7 @@ type attempt[T comparable] struct {
 type outcome struct {
 	// Set by the worker. Items that fail in one call have the same endedAt and
 	// jitter, so with the default backoff they are also retried together.
-	result
+	result    result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned
 	suspects  int  // size of the batch, if it had an ordinary failure as a whole
@@ -34,19 +34,24 @@ type outcome struct {
 	jitter    float64 // in [0, 1)
 
 	// Set when the attempt is settled.
-	decision
-	retryIn time.Duration // for Failure.RetryIn
+	decision decision
+	retryIn  time.Duration // for Failure.RetryIn
 }
 
 // succeeded reports whether the call returned nil or RequeueAfter for the item.
 func (a *attempt[T]) succeeded() bool {
-	return a.outcome == nil || a.outcome.kind == resultSuccess
+	return a.outcome == nil || a.outcome.result.kind == resultSuccess
 }
 
 // failed reports whether a settled attempt counted as a failure.
 func (a *attempt[T]) failed() bool {
 	o := a.outcome
-	return o != nil && (o.action == actionRetry || o.action == actionDiscard)
+	return o != nil && (o.decision.action == actionRetry || o.decision.action == actionDiscard)
+}
+
+// discarded reports whether the queue gave up on a settled attempt's item.
+func (a *attempt[T]) discarded() bool {
+	return a.outcome != nil && a.outcome.decision.action == actionDiscard
 }
 
 // failure describes a settled attempt that has failed.
@@ -54,10 +59,10 @@ func (a *attempt[T]) failure() Failure[T] {
 	o := a.outcome
 	return Failure[T]{
 		Item:      a.item,
-		Err:       o.maskedErr(),
-		Attempt:   o.streak,
+		Err:       o.result.maskedErr(),
+		Attempt:   o.decision.streak,
 		RetryIn:   o.retryIn,
-		Discarded: o.action == actionDiscard,
+		Discarded: a.discarded(),
 	}
 }
 
@@ -242,7 +247,7 @@ func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
 	q.stats.Succeeded++
 	q.setHistoryLocked(a.entry, history{})
 	forget(q.Limiter, a.item)
-	if o := a.outcome; o != nil && o.requeue {
+	if o := a.outcome; o != nil && o.result.requeue {
 		q.requeueAfterLocked(a.entry, o)
 	}
 }
@@ -252,12 +257,12 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
 	if e.dirty {
 		return // the next attempt will decide when to run again
 	}
-	if o.requeueAfter <= 0 {
+	if o.result.requeueAfter <= 0 {
 		q.markUnfinishedLocked(e, 0)
 		return
 	}
 	if q.admitLocked(1) {
-		due := o.endedAt.add(o.requeueAfter)
+		due := o.endedAt.add(o.result.requeueAfter)
 		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
 		q.timer.fireBy(due)
 	}
@@ -266,9 +271,9 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
 // applyLocked carries out the decision for an unsuccessful attempt. It returns
 // the time until the item is retried, or zero if it will not be.
 func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn time.Duration) {
-	q.setHistoryLocked(e, o.history)
+	q.setHistoryLocked(e, o.decision.history)
 
-	switch o.action {
+	switch o.decision.action {
 	case actionPostpone:
 		q.stats.Postponed++
 		q.markUnfinishedLocked(e, e.attemptPriority())
@@ -276,14 +281,14 @@ func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn tim
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
 		e.ensureExtra().suspects = o.suspects
-		delay := q.chargeLimiterLocked(e.item, o.streak, o.jitter)
+		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
 		q.retryLocked(e, e.attemptPriority(), o.endedAt.add(delay))
 	case actionDiscard:
 		q.discardLocked(e, o)
 	}
 
-	if o.retryAfter > 0 {
-		e.extendHardBackoff(o.endedAt.add(o.retryAfter))
+	if o.result.retryAfter > 0 {
+		e.extendHardBackoff(o.endedAt.add(o.result.retryAfter))
 	}
 	if !e.dirty || q.phase != phaseOpen {
 		return 0
@@ -303,7 +308,7 @@ func (q *RateLimitingQueue[T]) discardLocked(e *entry[T], o *outcome) {
 	// An Add during the attempt is new work, so it survives the discard, and
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
-		delay := q.chargeLimiterLocked(e.item, o.streak, o.jitter)
+		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
 		e.extendHardBackoff(o.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {

@@ -7,8 +7,17 @@ import (
 	"time"
 )
 
-// This file contains what only ProcessBatch needs: a result per item, waiting
-// for a batch to fill, and bisecting one that fails.
+// This file contains batches: their results per item, waiting for one to fill,
+// and bisecting one that fails.
+
+// A batch holds the attempts that one worker has in flight. The worker sets
+// their outcomes, and the dispatcher changes everything else.
+type batch[T comparable] struct {
+	attempts   []attempt[T]
+	numSettled int    // attempts whose results the queue has recorded
+	samples    int    // how often the watchdog has seen these attempts
+	waiter     waiter // the worker's place among the queue's getters
+}
 
 // ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
 // Items that are absent or map to nil have succeeded, so a nil or empty
@@ -97,7 +106,8 @@ func (d *dispatcher[T]) waitBatch(b *batch[T]) bool {
 		full := q.ready.len >= d.config.BatchSize
 		finishing := q.finishing > 0 || q.phase != phaseOpen
 		producersBlocked := q.fullLocked() && q.processing.len == 0
-		return full || finishing || producersBlocked || timeLeft() == 0
+		overdue := timeLeft() == 0 || q.ready.unblocked
+		return full || overdue || finishing || producersBlocked
 	}
 
 	for d.waitReadyLocked(b) {

@@ -3,7 +3,6 @@ package typedqueue
 import (
 	"cmp"
 	"context"
-	"time"
 )
 
 // A dispatcher is the queue's side of one run: it hands batches to the workers,
@@ -27,17 +26,7 @@ type dispatcher[T comparable] struct {
 	delivered bool           // an attempt has started
 	discards  *discardLog[T] // nil if the run does not return its discards
 	bisector  bisector[T]
-	sampler   *time.Timer // fires when it is time to call slowItems
-	sampling  bool        // sampler is set
-}
-
-// A batch holds the attempts that one worker has in flight. The worker sets
-// their outcomes, and the dispatcher changes everything else.
-type batch[T comparable] struct {
-	attempts   []attempt[T]
-	numSettled int     // attempts whose results the queue has recorded
-	slowAfter  instant // see slowItems
-	waiter     waiter  // the worker's place among the queue's getters
+	watchdog  *watchdog[T]
 }
 
 // newDispatcher returns a dispatcher that starts attempts until ctx is done.
@@ -47,13 +36,12 @@ func newDispatcher[T comparable](ctx context.Context, config *Runner[T], discard
 		config:   config,
 		discards: discards,
 		bisector: bisector[T]{batchSize: config.BatchSize, maxAttempts: config.MaxAttempts},
-		sampler:  time.NewTimer(sampleInterval),
-		sampling: true,
 	}
 	d.ctx, d.stop = context.WithCancel(ctx)
 	for range config.Workers {
 		d.batches = append(d.batches, new(batch[T]))
 	}
+	d.watchdog = newWatchdog(&d.queue.mu, d.batches)
 	return d
 }
 
@@ -119,8 +107,8 @@ func (d *dispatcher[T]) startLocked(b *batch[T]) {
 	}
 
 	d.delivered = true
-	b.slowAfter = 0
-	d.armSamplerLocked()
+	b.samples = 0
+	d.watchdog.armLocked()
 }
 
 // settleLocked corresponds to Forget or AddRateLimited.
@@ -185,9 +173,8 @@ func (d *dispatcher[T]) wakeWorkersAtEnd() {
 }
 
 // stopWhenIdle blocks until the work is over or the run is canceled, and then
-// stops d. It reports whether the queue was open and idle at that point. synced
-// reports whether the Runner's informers have synced.
-func (d *dispatcher[T]) stopWhenIdle(synced func() bool) (idle bool) {
+// stops d. synced reports whether the Runner's informers have synced.
+func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 	q := d.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -202,14 +189,34 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) (idle bool) {
 	// The queue is still locked, so no worker can take an item that is added
 	// after it became idle.
 	d.stop()
-	return q.phase == phaseOpen && q.idleLocked()
+	switch {
+	case q.phase == phaseOpen && q.idleLocked():
+		return endIdle
+	case d.awaitingSyncLocked():
+		return endUnsynced
+	default:
+		return endStopped
+	}
 }
+
+// A runEnd is the state of the queue when a run stopped taking items.
+type runEnd uint8
+
+const (
+	endIdle     runEnd = iota // all the work was finished
+	endStopped                // canceled or shut down, so items may remain
+	endUnsynced               // likewise, before the initial list had even arrived
+)
 
 // awaitingSync reports whether the queue is paused and has delivered nothing to
 // this run, as is the case until every informer that feeds it has synced.
 func (d *dispatcher[T]) awaitingSync() bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
+	return d.awaitingSyncLocked()
+}
+
+func (d *dispatcher[T]) awaitingSyncLocked() bool {
 	return d.queue.pauses > 0 && !d.delivered
 }
 
@@ -236,7 +243,7 @@ func (l *discardLog[T]) update(a *attempt[T]) {
 	switch {
 	case a.succeeded():
 		l.byItem.Delete(a.item)
-	case a.outcome.action == actionDiscard:
+	case a.discarded():
 		l.lastSeq++
 		l.byItem.Set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
 		if l.byItem.Len() > l.limit {

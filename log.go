@@ -169,15 +169,15 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 	}
 	o := a.outcome
 	switch {
-	case o.action == actionDiscard:
+	case o.decision.action == actionDiscard:
 		return slog.LevelError, msgDiscarded, true
-	case o.panicked:
+	case o.result.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
-	case o.action == actionRetry && (isPowerOfTwo(o.streak) || o.stopping):
+	case o.decision.action == actionRetry && (isPowerOfTwo(o.decision.streak) || o.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
-	case o.action == actionPostpone && isPowerOfTwo(o.streak):
+	case o.decision.action == actionPostpone && isPowerOfTwo(o.decision.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case o.action == actionRestore && o.failedWhileStopping:
+	case o.decision.action == actionRestore && o.result.failedWhileStopping:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -200,7 +200,7 @@ func (line logLine[T]) writeTo(l *runLog) {
 	case l.allow(line.level, line.msg):
 		l.logger.Log(l.ctx, line.level, line.msg, line.args()...)
 	case line.msg == msgDiscarded:
-		err := summarize(line.outcome.err)
+		err := summarize(line.outcome.result.err)
 		for _, item := range line.items {
 			l.deferDiscard(describeHeld(item), err)
 		}
@@ -222,9 +222,9 @@ func (line logLine[T]) args() []any {
 	}
 
 	o := line.outcome
-	args = append(args, "err", o.err)
-	if o.streak > 0 {
-		args = append(args, "attempt", o.streak)
+	args = append(args, "err", o.result.err)
+	if o.decision.streak > 0 {
+		args = append(args, "attempt", o.decision.streak)
 	}
 	if o.retryIn > 0 {
 		args = append(args, "retryIn", o.retryIn)
@@ -232,12 +232,29 @@ func (line logLine[T]) args() []any {
 	return args
 }
 
-// logSlowCalls logs each call that exceeds slowThreshold, until ctx is done.
-func (d *dispatcher[T]) logSlowCalls(ctx context.Context, l *runLog) {
+// A watchdog logs the calls that take longer than slowThreshold. It samples the
+// batches in flight, which spares each call a clock reading and a timer.
+type watchdog[T comparable] struct {
+	mu      *sync.Mutex // the queue's; guards armed and the batches
+	batches []*batch[T]
+	timer   *time.Timer
+	armed   bool // timer is set, which it is not while the workers are idle
+}
+
+// sampleInterval is how often a watchdog looks at the batches. It notices a slow
+// call up to two intervals late, and never early.
+const sampleInterval = 500 * time.Millisecond
+
+func newWatchdog[T comparable](mu *sync.Mutex, batches []*batch[T]) *watchdog[T] {
+	return &watchdog[T]{mu: mu, batches: batches, timer: time.NewTimer(sampleInterval), armed: true}
+}
+
+// run logs the first item of each slow call, until ctx is done.
+func (w *watchdog[T]) run(ctx context.Context, l *runLog) {
 	for {
 		select {
-		case <-d.sampler.C:
-			for _, item := range d.slowItems() {
+		case <-w.timer.C:
+			for _, item := range w.sample() {
 				l.log(slog.LevelWarn, "typedqueue: attempt is still running",
 					"item", describe(item), "after", slowThreshold)
 			}
@@ -247,37 +264,33 @@ func (d *dispatcher[T]) logSlowCalls(ctx context.Context, l *runLog) {
 	}
 }
 
-// sampleInterval is how often slowItems is called while attempts are in flight.
-// A slow call is noticed up to two intervals late, and never early.
-const sampleInterval = 500 * time.Millisecond
+// sample returns the first item of each batch that has just become slow.
+func (w *watchdog[T]) sample() (slow []T) {
+	// The first sample may come at the very start of a call.
+	const slowSamples = int(slowThreshold/sampleInterval) + 2
 
-// slowItems returns the first item of each batch that has newly exceeded
-// slowThreshold. Sampling spares each call a clock reading and a timer.
-func (d *dispatcher[T]) slowItems() (slow []T) {
-	d.queue.mu.Lock()
-	defer d.queue.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	d.sampling = false
-	t := now()
-	for _, b := range d.batches {
-		switch {
-		case len(b.attempts) == 0 || b.slowAfter == never:
+	w.armed = false
+	for _, b := range w.batches {
+		if len(b.attempts) == 0 || b.samples == slowSamples {
 			continue
-		case b.slowAfter == 0: // seen for the first time
-			b.slowAfter = t.add(slowThreshold)
-		case b.slowAfter < t:
-			b.slowAfter = never // report it only once
+		}
+		b.samples++
+		if b.samples == slowSamples {
 			slow = append(slow, b.attempts[0].item)
 		}
-		d.armSamplerLocked()
+		w.armLocked()
 	}
 	return slow
 }
 
-func (d *dispatcher[T]) armSamplerLocked() {
-	if !d.sampling {
-		d.sampling = true
-		d.sampler.Reset(sampleInterval)
+// armLocked ensures that there will be another sample.
+func (w *watchdog[T]) armLocked() {
+	if !w.armed {
+		w.armed = true
+		w.timer.Reset(sampleInterval)
 	}
 }
 

@@ -30,6 +30,10 @@ type readyQueue[T comparable] struct {
 	// programs the clock reading, it is maintained only once timed is set.
 	timed         bool
 	nonEmptySince instant
+
+	// unblocked reports that a group has dropped below its limit since then. Its
+	// entries may have waited longer.
+	unblocked bool
 }
 
 // A group holds the entries for which GroupBy returned the same name.
@@ -48,6 +52,7 @@ func (g *group[T]) load() int { return g.processing }
 func (r *readyQueue[T]) push(e *entry[T]) {
 	if r.timed && !r.canPop() {
 		r.nonEmptySince = now()
+		r.unblocked = false
 	}
 	r.len++
 	if !r.grouped {
@@ -70,6 +75,7 @@ func (r *readyQueue[T]) startTiming() {
 	if !r.timed {
 		r.timed = true
 		r.nonEmptySince = now()
+		r.unblocked = false
 	}
 }
 
@@ -114,7 +120,7 @@ func (r *readyQueue[T]) releaseGroupSlot(e *entry[T]) bool {
 		r.rotation.remove(g)
 		g.inRotation = false
 	} else if g.ready.len > 0 {
-		r.nonEmptySince = 0 // the limit has held these entries back long enough
+		r.unblocked = true
 	}
 	g.processing--
 	r.updateGroup(g)
@@ -201,7 +207,7 @@ const starvationInterval = 16
 // hung attempt. It turns linear at high loads, which one large batch can cause.
 func loadHandicap(load int) uint64 {
 	const (
-		base       = 256 // a group with one hung attempt waits about 128 deliveries
+		base       = 256 // 128 deliveries, as each pushes a group at Get and at Done
 		linearFrom = 8   // the size of a typical pool
 	)
 	return base * uint64(load) * uint64(min(load, linearFrom))

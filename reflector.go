@@ -89,7 +89,7 @@ type reflector[K comparable, V any] struct {
 	onError  func(error)
 	logger   *slog.Logger
 	fifo     *DeltaFIFO[K, V]
-	state    *syncState[K, V]
+	state    *informerState[K, V]
 
 	hasListed atomic.Bool // Replace has been called
 	failing   atomic.Bool // a failure has been logged, but no recovery yet
@@ -106,7 +106,7 @@ func newReflector[K comparable, V any](inf *Informer[K, V], fifo *DeltaFIFO[K, V
 		onError:  inf.OnError,
 		logger:   cmp.Or(inf.Logger, slog.Default()),
 		fifo:     fifo,
-		state:    &inf.syncState,
+		state:    &inf.state,
 	}
 	if r.interval <= 0 {
 		r.interval = defaultPollInterval

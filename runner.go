@@ -102,8 +102,7 @@ type Runner[T comparable] struct {
 	// RateLimit, if non-nil, limits the rate of calls across all workers. Each
 	// call takes one token, whether it is a first attempt, a retry or a batch.
 	// Items stay in the queue until the token is available, and the wait does
-	// not count toward Timeout. The limit may be changed during a run. Raising
-	// it also shortens the current wait, unless others are waiting for tokens.
+	// not count toward Timeout. The limit may be changed during a run.
 	//
 	// Timers are only precise to about a millisecond, so above 100 calls per
 	// second, use a burst of at least a hundredth of the rate.
@@ -192,8 +191,8 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	p := startPool(ctx, r, newDiscardLog[T](math.MaxInt))
 	defer p.cancelRun(nil)
 
-	p.wait()
-	return p.incompleteError(nil)
+	end := p.wait()
+	return p.incompleteError(end, nil)
 }
 
 // RunWhile calls produce in a new goroutine and processes items until it
@@ -229,8 +228,8 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
 		defer stopFinishing()
 	}
-	p.wait()
-	return p.incompleteError(inputErr)
+	end := p.wait()
+	return p.incompleteError(end, inputErr)
 }
 
 // A Runnable is a background task that a [Runner] depends on. [Informer]
@@ -323,6 +322,7 @@ type pool[T comparable] struct {
 	runCtx    context.Context
 	cancelRun context.CancelCauseFunc
 	abortOnce sync.Once
+	abortErr  error
 
 	// callCtx is passed to the calls. It is done GracePeriod after runCtx.
 	callCtx     context.Context
@@ -342,11 +342,6 @@ type pool[T comparable] struct {
 
 	synced atomic.Bool // config.Informers have synced
 	resume func()      // ends the pause for that sync
-
-	// These describe how the run ended. They may be read after wait.
-	endedIdle     bool
-	endedUnsynced bool
-	abortErr      error
 }
 
 // startPool starts a run of r, which records its discards in discards unless
@@ -369,7 +364,7 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discar
 
 	p.resume = p.startInformers(backgroundCtx)
 	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
-	p.background.Go(func() { p.dispatcher.logSlowCalls(backgroundCtx, p.log) })
+	p.background.Go(func() { p.dispatcher.watchdog.run(backgroundCtx, p.log) })
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	for _, b := range p.dispatcher.batches {
 		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, batch: b}
@@ -380,10 +375,9 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discar
 
 // wait blocks until the work is over or the run is canceled. It then stops the
 // workers and, after them, the informers.
-func (p *pool[T]) wait() {
-	p.endedIdle = p.dispatcher.stopWhenIdle(p.synced.Load)
+func (p *pool[T]) wait() runEnd {
+	end := p.dispatcher.stopWhenIdle(p.synced.Load)
 	p.workers.Wait()
-	p.endedUnsynced = p.dispatcher.awaitingSync()
 
 	p.stopBackground()
 	p.background.Wait()
@@ -394,6 +388,7 @@ func (p *pool[T]) wait() {
 		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
 	}
 	p.log.flush()
+	return end
 }
 
 // abort ends the run because of err. Only the first call has an effect.
@@ -406,25 +401,27 @@ func (p *pool[T]) abort(err error) {
 
 // incompleteError returns the result of RunUntilIdle or RunWhile. inputErr is
 // why the input was cut short, if it was.
-func (p *pool[T]) incompleteError(inputErr error) error {
-	discards := p.dispatcher.discards
-	e := &IncompleteError[T]{Failed: discards.takeAll(), Omitted: discards.omitted, Cause: p.abortErr}
-
+func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 	// Items that were added after the queue became idle belong to the next run.
-	if !p.endedIdle {
-		e.Remaining = p.config.Queue.Remaining()
-
-		// Before the initial sync, an empty queue does not mean there is no work.
-		if len(e.Remaining) > 0 || p.endedUnsynced {
-			e.Cause = cmp.Or(p.abortErr, context.Cause(p.runCtx), ErrShutDown)
-		}
-	}
-	if errors.Is(inputErr, e.Cause) {
-		e.Cause = inputErr
-	} else {
-		e.Cause = joinErrors(inputErr, e.Cause)
+	var remaining []T
+	if end != endIdle {
+		remaining = p.config.Queue.Remaining()
 	}
 
+	stopErr := p.abortErr
+	if stopErr == nil && (len(remaining) > 0 || end == endUnsynced) {
+		stopErr = cmp.Or(context.Cause(p.runCtx), ErrShutDown)
+	}
+	if errors.Is(inputErr, stopErr) {
+		stopErr = nil // say it only once
+	}
+
+	e := &IncompleteError[T]{
+		Failed:    p.dispatcher.discards.takeAll(),
+		Omitted:   p.dispatcher.discards.omitted,
+		Remaining: remaining,
+		Cause:     joinErrors(inputErr, stopErr),
+	}
 	if len(e.Failed) == 0 && e.Omitted == 0 && e.Cause == nil {
 		return nil
 	}

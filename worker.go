@@ -20,7 +20,8 @@ type worker[T comparable] struct {
 // queue would write by hand, with a [dispatcher] in place of Get, Forget,
 // AddRateLimited and Done.
 func (w *worker[T]) run() {
-	for w.nextBatch() {
+	started := w.releaseAndStart() // there is nothing to release yet
+	for started {
 		w.process(w.batch.attempts)
 
 		// A report needs to know what the queue made of the results. It comes
@@ -29,12 +30,13 @@ func (w *worker[T]) run() {
 			w.dispatcher.settle(w.batch)
 			w.report()
 		}
+		started = w.releaseAndStart()
 	}
 }
 
-// nextBatch releases the previous batch, if any, and blocks until it has
+// releaseAndStart settles and releases the batch, and blocks until it has
 // started another. It reports false if the run is over.
-func (w *worker[T]) nextBatch() bool {
+func (w *worker[T]) releaseAndStart() bool {
 	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
 		w.dispatcher.release(w.batch)
 		return w.startPaced()
@@ -104,7 +106,7 @@ func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err e
 		endedAt:   now(),
 		jitter:    rand.Float64(),
 	}
-	if shared.kind == resultFailure {
+	if shared.result.kind == resultFailure {
 		shared.suspects = len(attempts)
 	}
 
