@@ -1,5 +1,5 @@
-// Package browser smoke-tests the debug page and the play example in headless
-// Chromium or Google Chrome. With -update, it also regenerates their images.
+// Package browser smoke-tests the debug page in headless Chromium or Google
+// Chrome. With -update, it also regenerates the screenshot.
 package browser
 
 import (
@@ -14,7 +14,7 @@ import (
 	"example.com/typedqueue/test/internal/tools"
 )
 
-var update = flag.Bool("update", false, "regenerate the images in the documentation")
+var update = flag.Bool("update", false, "regenerate the screenshot in the documentation")
 
 const (
 	pollInterval = 25 * time.Millisecond
