@@ -68,8 +68,8 @@ type Runner[T comparable] struct {
 	// Zero or less means that a worker takes whatever is ready. BatchWait is
 	// unused without ProcessBatch.
 	//
-	// A batch starts early once BatchSize items are ready, or if the queue's
-	// Capacity or MaxPerGroup keeps it from growing.
+	// A batch starts early once BatchSize items are ready, if Capacity keeps it
+	// from growing, or when MaxPerGroup releases items that it held back.
 	// There is no wait during RunUntilIdle, Drain or the end of RunWhile, or
 	// after a shutdown.
 	BatchWait time.Duration
