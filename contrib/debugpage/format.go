@@ -30,6 +30,9 @@ func formatItem(item any) string {
 }
 
 func formatValue(v reflect.Value) string {
+	if v.Kind() == reflect.String && v.NumMethod() == 0 {
+		return v.String() // Sprint would copy it
+	}
 	if !sharesMemory(v) {
 		return fmt.Sprint(v)
 	}

@@ -45,6 +45,15 @@ func TestFormattingDoesNotReadThroughPointers(t *testing.T) {
 	}
 }
 
+func TestFormattingDoesNotCopyStrings(t *testing.T) {
+	type name string
+	for _, item := range []any{"text", name("text")} {
+		if n := testing.AllocsPerRun(10, func() { formatItem(item) }); n != 0 {
+			t.Errorf("formatItem(%T) allocates %v times, want 0", item, n)
+		}
+	}
+}
+
 func TestTruncateKeepsRunesIntact(t *testing.T) {
 	for s, wantLen := range map[string]int{
 		"":                          0,

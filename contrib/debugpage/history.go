@@ -109,7 +109,7 @@ func (o *observation) stalled() (stalled, known bool) {
 		noAttempts := s.Processing == 0 && s.Completed == o.current.Completed
 		return noAttempts && s.Ready > 0 && !s.Paused
 	}
-	if !unattended(o.current) || isShutDown(o.queue) {
+	if !unattended(o.current) {
 		return false, true
 	}
 

@@ -33,6 +33,19 @@ func TestQueueWithoutWorkersIsStalled(t *testing.T) {
 	})
 }
 
+func TestDrainWithoutWorkersIsStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[int](t, p, "orders")
+		q.Add(1)
+		q.ShutDown()
+		checkOmits(t, get(t, p, ""), allClear)
+
+		time.Sleep(time.Minute)
+		checkShows(t, get(t, p, ""), "orders stalled shut down")
+	})
+}
+
 func TestStallIsNotRuledOutWithoutRecentSamples(t *testing.T) {
 	// The first sample is still in the history after two minutes, but has
 	// expired after an hour.

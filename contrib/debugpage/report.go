@@ -188,14 +188,16 @@ func (q workQueue[T]) listItems(qr *queueReport, params requestParams, stuckAfte
 	}
 	s := q.SnapshotN(n)
 
-	// Where the snapshot is cut short, the total comes from a gauge, if any.
-	newList := func(items []item, gauge int, exact bool) list {
-		l := list{Total: len(items), Items: selectItems(items, qr.Name, params)}
-		if len(items) == n {
-			l.Total = max(n, gauge)
-			l.LowerBound = !exact
+	// Even a list shorter than n may be incomplete, so the gauges provide the
+	// bounds of its total.
+	stats := qr.Stats
+	newList := func(items []item, atLeast, atMost int) list {
+		total := max(len(items), atLeast)
+		return list{
+			Total:      total,
+			LowerBound: 0 < total && total < atMost,
+			Items:      selectItems(items, qr.Name, params),
 		}
-		return l
 	}
 
 	var processing, stuck []item
@@ -209,9 +211,13 @@ func (q workQueue[T]) listItems(qr *queueReport, params requestParams, stuckAfte
 	failing := waitingItems(s.Failing)
 	slices.SortStableFunc(failing, worstFirst)
 
-	qr.Stuck = newList(stuck, 0, false)
-	qr.Failing = newList(failing, qr.Stats.Failing, true)
-	qr.Postponed = newList(waitingItems(s.Postponed), 0, false)
+	maxStuck := len(stuck)
+	if len(stuck) == n {
+		maxStuck = stats.Processing
+	}
+	qr.Stuck = newList(stuck, 0, maxStuck)
+	qr.Failing = newList(failing, stats.Failing, stats.Failing)
+	qr.Postponed = newList(waitingItems(s.Postponed), 0, stats.Delayed+stats.Ready+stats.Processing)
 	if params.Queue == "" {
 		return
 	}
@@ -220,12 +226,12 @@ func (q workQueue[T]) listItems(qr *queueReport, params requestParams, stuckAfte
 	for i, value := range s.Ready {
 		ready[i] = item{value: value, Position: i + 1}
 	}
-	qr.Ready = newList(ready, qr.Stats.Ready, true)
-	qr.Processing = newList(processing, qr.Stats.Processing, true)
+	qr.Ready = newList(ready, stats.Ready, stats.Ready)
+	qr.Processing = newList(processing, stats.Processing, stats.Processing)
 
 	// An item can be both scheduled and delayed.
-	numWaiting := max(qr.Stats.Scheduled, qr.Stats.Delayed)
-	qr.Waiting = newList(waitingItems(s.Waiting), numWaiting, qr.Stats.Scheduled == 0)
+	minWaiting := max(stats.Scheduled, stats.Delayed)
+	qr.Waiting = newList(waitingItems(s.Waiting), minWaiting, stats.Scheduled+stats.Delayed)
 
 	for _, g := range s.Groups[:min(len(s.Groups), params.Limit)] {
 		g.Name = firstLine(g.Name)

@@ -93,6 +93,12 @@ func TestFailingItemsAreListedInEveryState(t *testing.T) {
 	})
 }
 
+func TestPersistentFailuresAreCounted(t *testing.T) {
+	p := new(debugpage.Page)
+	must(t, debugpage.WatchStats(p, "q", fixedStats{Failing: 5, PersistentlyFailing: 2}))
+	checkShows(t, get(t, p, "queue=q"), "Persistently failing 2", "Failing 5")
+}
+
 func TestPostponedItemIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
@@ -106,7 +112,7 @@ func TestPostponedItemIsListed(t *testing.T) {
 		q.Debounce("debounced", time.Hour, time.Hour)
 
 		time.Sleep(10 * time.Minute)
-		checkShows(t, get(t, p, ""), "Postponed 1", "retry after 1h0m0s", "50m0s", "q postponed")
+		checkShows(t, get(t, p, ""), "Postponed at least 1", "retry after 1h0m0s", "50m0s", "q postponed")
 		checkOmits(t, get(t, p, ""), allClear)
 
 		q.Cancel("throttled")
@@ -162,6 +168,7 @@ func TestStatsAloneDoNotRuleOutProblems(t *testing.T) {
 		p := new(debugpage.Page)
 		must(t, debugpage.WatchStats(p, "q", stats))
 		checkShows(t, get(t, p, ""), want)
+		checkShows(t, get(t, p, "queue=q"), want)
 		checkOmits(t, get(t, p, ""), allClear)
 	}
 }
@@ -208,6 +215,7 @@ func TestListsSayWhatTheyLeaveOut(t *testing.T) {
 	}
 	q.AddAfter(-1, time.Hour)
 	q.AddAfter(-2, time.Hour)
+	q.Debounce(-3, time.Hour, time.Hour)
 
 	for query, want := range map[string]string{
 		"limit=2":    "Ready 12,000 by priority 1 0 2 1 Showing the first 2. Show more",
@@ -229,6 +237,22 @@ func newFailingQueue(tb testing.TB, n int) (*debugpage.Page, *typedqueue.RateLim
 		q.AddRateLimited(fmt.Sprint("order/", i))
 	}
 	return p, q
+}
+
+// A statsHook is an empty queue that runs a function when it is sampled.
+type statsHook func()
+
+func (h statsHook) Stats() typedqueue.Stats {
+	h()
+	return typedqueue.Stats{}
+}
+
+func TestTotalsIncludeItemsThatSnapshotMisses(t *testing.T) {
+	p, q := newFailingQueue(t, 3)
+
+	// This runs after q is sampled and before its items are listed.
+	must(t, debugpage.WatchStats(p, "z", statsHook(func() { q.Cancel("order/0") })))
+	checkShows(t, get(t, p, "queue=q"), "Failing 3", "Scheduled or delayed 3", "1 not listed")
 }
 
 func TestAllocationDoesNotGrowWithQueue(t *testing.T) {

@@ -76,7 +76,7 @@ func (r *report) merge(listOf func(*queueReport) list) table {
 	return r.Table(all)
 }
 
-// Note explains why the table has fewer rows than its total, if it does.
+// Note says what the table leaves out, if anything.
 func (t table) Note() string {
 	rows := formatCount(len(t.Items))
 	switch {
@@ -85,7 +85,7 @@ func (t table) Note() string {
 	case len(t.Items) == t.Params.Limit:
 		return "Showing the first " + rows + "."
 	case t.Params.Key == "":
-		return formatCount(t.Total-len(t.Items)) + " not listed: the queue reports only statistics."
+		return formatCount(t.Total-len(t.Items)) + " not listed."
 	case t.Total >= searchDepth:
 		return rows + " matching. Only the first " + formatCount(searchDepth) + " were searched."
 	default:
@@ -141,7 +141,7 @@ func (qr *queueReport) Counters() []counterRow {
 	return []counterRow{
 		row("Adds", "additions that made an item dirty, including retries", adds),
 		row("Deduplicated", "additions that caused no further attempt", func(s sample) uint64 { return s.Deduplicated }),
-		row("Rejected", "additions that a shutdown prevented", func(s sample) uint64 { return s.Rejected }),
+		row("Rejected", "additions that a shutdown or Capacity prevented", func(s sample) uint64 { return s.Rejected }),
 		row("Completed", "attempts that ended, whatever their result", completed),
 		row("Succeeded", "attempts that a Runner or Pop saw succeed", func(s sample) uint64 { return s.Succeeded }),
 		row("Retries", "failures that led to a retry", func(s sample) uint64 { return s.Retries }),
