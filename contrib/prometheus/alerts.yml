@@ -7,9 +7,9 @@ groups:
   # recent attempts succeeded. There may have been no recent attempt at all, if
   # every item is delayed or gone.
   #
-  # The comparisons with workqueue_succeeded_total cover an instance that met
-  # the outage before it was first scraped, which increase cannot see. The ratio
-  # does without that metric, because workers that call Get leave it at zero.
+  # The conditions on plain totals cover an instance that met the outage before
+  # it was first scraped, which increase cannot see. The ratio does without
+  # workqueue_succeeded_total, because workers that call Get leave it at zero.
   - alert: WorkQueueOutage
     expr: |
       (
@@ -20,6 +20,10 @@ groups:
             increase(workqueue_postponed_total[1h]) >= 5
             or (workqueue_postponed_total >= 5 and workqueue_succeeded_total == 0)
           )
+        )
+        or (
+          workqueue_delayed >= 5 and workqueue_postponed_total >= 5
+          unless last_over_time(workqueue_postponed_total[1d] offset 1h)
         )
         or increase(workqueue_discarded_total[10m]) >= 10
         or (
@@ -102,7 +106,7 @@ groups:
       avg_over_time(workqueue_delayed[15m]) > 0.5
       and (
         rate(workqueue_postponed_total[15m]) > 0
-        or (rate(workqueue_postponed_total[1d]) > 0 and rate(workqueue_completed_total[15m]) == 0)
+        or (workqueue_postponed_total > 0 and rate(workqueue_completed_total[15m]) == 0)
       )
     for: 1h
     labels:

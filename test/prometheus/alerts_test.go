@@ -185,6 +185,17 @@ func TestAlertsDiagnoseQueues(t *testing.T) {
 			want:  []string{"WorkQueueItemsDiscarded"},
 		},
 		{
+			name:  "success, then long postponements before the first scrape",
+			start: postponedAtStart(6 * time.Hour),
+			after: 70 * time.Minute,
+			want:  []string{"WorkQueueOutage", "WorkQueueItemsPostponed"},
+		},
+		{
+			name:  "success, then brief postponements before the first scrape",
+			start: postponedAtStart(time.Minute),
+			after: 70 * time.Minute,
+		},
+		{
 			name:  "discard before the first scrape",
 			start: busy(typedqueue.Terminal(errUnavailable)),
 			after: time.Minute,
@@ -236,6 +247,21 @@ func slowWorker(interval time.Duration) workload {
 		}
 		startRunner(t, q, func(string) error {
 			time.Sleep(10 * time.Second)
+			return nil
+		})
+	}
+}
+
+// postponedAtStart returns a workload in which one item succeeds at once, and
+// the others after being postponed for d.
+func postponedAtStart(d time.Duration) workload {
+	return func(t *testing.T, q *queue) {
+		start := time.Now()
+		addItems(q, 20)
+		startRunner(t, q, func(item string) error {
+			if item != "0" && time.Since(start) < d {
+				return typedqueue.RetryAfter(d, nil)
+			}
 			return nil
 		})
 	}
