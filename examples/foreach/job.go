@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log"
 	"log/slog"
 	"time"
@@ -108,6 +107,14 @@ func (j *job) watch(ctx context.Context) error {
 	if j.queue.Stats().Paused { // by Feed, until the initial list is queued
 		return errListInterrupted
 	}
+
+	// Feed queues deletions too, but they are not unfinished work.
+	for _, path := range j.queue.Remaining() {
+		if isDeleted(path) {
+			j.queue.Cancel(path)
+			j.progress.forget(path)
+		}
+	}
 	return nil
 }
 
@@ -136,7 +143,7 @@ func (j *job) newRunner(process processFunc) *typedqueue.Runner[string] {
 func (j *job) process(ctx context.Context, path string) error {
 	// An item only names the work, and the world may have changed while it was
 	// queued. A file that has been deleted needs no retry, so return nil.
-	if _, err := statFile(path); errors.Is(err, fs.ErrNotExist) {
+	if isDeleted(path) {
 		return nil
 	}
 

@@ -132,6 +132,17 @@ func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
 	checkEqual(t, "success", j.run(t.Context()), true)
 }
 
+func TestDeletedFileDoesNotRemain(t *testing.T) {
+	for _, content := range []string{"good", "bad"} {
+		_, ok := watchWhile(t, config{every: time.Hour, attempts: 1}, func() {
+			writeFile(t, "a", content)
+			time.Sleep(settle)
+			must(t, os.Remove("a"))
+		})
+		checkEqual(t, "success after deleting a "+content+" file", ok, true)
+	}
+}
+
 func TestInterruptedListIsFailure(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

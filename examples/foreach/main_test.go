@@ -43,6 +43,7 @@ func TestCommandLine(t *testing.T) {
 		writeFile(t, path, "")
 	}
 	must(t, os.Symlink("sub", "link"))
+	must(t, os.Symlink("../sub", ".git/link"))
 
 	tests := map[string]struct {
 		args   []string
@@ -61,6 +62,10 @@ func TestCommandLine(t *testing.T) {
 		},
 		"linked root": {args: []string{"link", "echo"}, stdout: "./link/d.go\n"},
 		"placeholder": {args: []string{"sub", "echo", "{}.bak", "x"}, stdout: "./sub/d.go.bak x\n"},
+		"parent of a link": {
+			args:   []string{".git/link/../sub", "echo"},
+			stdout: "./sub/d.go\n",
+		},
 		"failure": {
 			args:   []string{".", "test", "./b c", "!="},
 			stderr: "failed: \"./b c\"\nforeach: 2 done, 1 failed, 0 remaining",

@@ -24,6 +24,12 @@ type tree struct {
 }
 
 func newTree(cfg config) *tree {
+	// WalkDir shortens "link/../dir" to "dir", which may be another directory.
+	if strings.Contains(cfg.dir, separator+"..") {
+		if dir, err := filepath.EvalSymlinks(cfg.dir); err == nil {
+			cfg.dir = dir
+		}
+	}
 	return &tree{cfg: cfg, unreadable: typedqueue.SetOf[string]()}
 }
 
@@ -92,6 +98,11 @@ func statFile(path string) (file, error) {
 		f.changeTime = ts.ChangeTime()
 	}
 	return f, nil
+}
+
+func isDeleted(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // sameVersion reports whether a file is unchanged. Size and modification time
