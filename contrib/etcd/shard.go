@@ -221,6 +221,9 @@ func (s *shard) apply(m *membership, c change) {
 // the worker has yet to report it.
 func (s *shard) unblockLocked(key string) {
 	s.blocked.Delete(key)
+	if s.queue.ShuttingDown() {
+		return // a canceled key could not be added again
+	}
 	s.queue.Cancel(key)
 	s.enqueue(key)
 }

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -129,6 +130,19 @@ func TestChangesOvertakeGainedAndUnblockedKeys(t *testing.T) {
 	s.queue.Add(want)
 	if got, _ := s.queue.TryGet(); got != want {
 		t.Errorf("first key = %q, want %q", got, want)
+	}
+}
+
+func TestKeyUnblockedAfterShutDownRemains(t *testing.T) {
+	s := newTestShard()
+	m := joinAlone(t, s)
+	s.apply(m, peerReport(peerJoinRev, selfKey))
+	checkAcquire(t, s, selfKey, errBlocked)
+
+	s.queue.ShutDown()
+	s.apply(m, peerReport(peerJoinRev+1))
+	if got := s.queue.Remaining(); !slices.Contains(got, selfKey) {
+		t.Errorf("Remaining() = %q, want it to contain %q", got, selfKey)
 	}
 }
 
