@@ -13,56 +13,40 @@ import (
 
 // An attempt is one delivery of an item to a Runner's worker.
 type attempt[T comparable] struct {
+	// Set by the dispatcher at the start.
 	item   T
 	entry  *entry[T]     // guarded by the queue's mutex
 	waited time.Duration // for Queue.OnGet
-	worked time.Duration // for Queue.OnDone
 
-	// outcome is nil if the call returned nil, which keeps the usual case cheap.
-	outcome *outcome
-}
-
-// An outcome says how an attempt ended, and what the queue did about it.
-type outcome struct {
-	// Set by the worker. Items that fail in one call have the same endedAt and
-	// jitter, so with the default backoff they are also retried together.
+	// Set by the worker, unless the call returned nil. Items that fail in one
+	// call have the same endedAt and jitter, so with the default backoff they
+	// are also retried together.
 	result    result
 	batchWide bool // the item has no error of its own in an ItemErrors
 	stopping  bool // the run had been canceled when the call returned
-	suspects  int  // size of the batch, if it had an ordinary failure as a whole
+	suspects  int  // size of the batch, if it failed as a whole; see bisector
 	endedAt   instant
 	jitter    float64 // in [0, 1)
 
-	// Set when the attempt is settled.
+	// Set by the dispatcher when it settles the attempt.
 	decision decision
 	retryIn  time.Duration // for Failure.RetryIn
+	worked   time.Duration // for Queue.OnDone
 }
 
 // succeeded reports whether the call returned nil or RequeueAfter for the item.
 func (a *attempt[T]) succeeded() bool {
-	return a.outcome == nil || a.outcome.result.kind == resultSuccess
-}
-
-// failed reports whether a settled attempt counted as a failure.
-func (a *attempt[T]) failed() bool {
-	o := a.outcome
-	return o != nil && (o.decision.action == actionRetry || o.decision.action == actionDiscard)
-}
-
-// discarded reports whether the queue gave up on a settled attempt's item.
-func (a *attempt[T]) discarded() bool {
-	return a.outcome != nil && a.outcome.decision.action == actionDiscard
+	return a.result.kind == resultSuccess
 }
 
 // failure describes a settled attempt that has failed.
 func (a *attempt[T]) failure() Failure[T] {
-	o := a.outcome
 	return Failure[T]{
 		Item:      a.item,
-		Err:       o.result.maskedErr(),
-		Attempt:   o.decision.streak,
-		RetryIn:   o.retryIn,
-		Discarded: a.discarded(),
+		Err:       a.result.maskedErr(),
+		Attempt:   a.decision.streak,
+		RetryIn:   a.retryIn,
+		Discarded: a.decision.action == actionDiscard,
 	}
 }
 
@@ -171,24 +155,6 @@ func (r result) maskedErr() error {
 	return r.err
 }
 
-// mask returns err in a form that another queue treats as an ordinary failure.
-func mask(err error) error {
-	return classify(err).maskedErr()
-}
-
-// A markerMask is an error that counts as an ordinary failure whatever it
-// wraps, because another queue has already obeyed the markers inside it.
-type markerMask interface {
-	masksMarkers()
-}
-
-// A maskedError wraps an error whose markers a queue has already obeyed.
-// errors.Is and errors.As see through it, but classify does not.
-type maskedError struct{ error }
-
-func (e *maskedError) Unwrap() error { return e.error }
-func (e *maskedError) masksMarkers() {}
-
 // noMaxAttempts is the value of maxAttempts that means no limit.
 const noMaxAttempts = 0
 
@@ -224,7 +190,7 @@ type decision struct {
 type action uint8
 
 const (
-	actionIgnore   action = iota // nothing, because the attempt was canceled
+	actionIgnore   action = iota // nothing, because the attempt succeeded or was canceled
 	actionPostpone               // try again after the requested delay
 	actionRestore                // try again as if the attempt had not started
 	actionRetry                  // count a failure and try again after a backoff
@@ -247,22 +213,23 @@ func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
 	q.stats.Succeeded++
 	q.setHistoryLocked(a.entry, history{})
 	forget(q.Limiter, a.item)
-	if o := a.outcome; o != nil && o.result.requeue {
-		q.requeueAfterLocked(a.entry, o)
+	if a.result.requeue {
+		q.requeueAfterLocked(a)
 	}
 }
 
 // requeueAfterLocked implements RequeueAfter.
-func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
+func (q *RateLimitingQueue[T]) requeueAfterLocked(a *attempt[T]) {
+	e := a.entry
 	if e.dirty {
 		return // the next attempt will decide when to run again
 	}
-	if o.result.requeueAfter <= 0 {
+	if a.result.requeueAfter <= 0 {
 		q.markUnfinishedLocked(e, 0)
 		return
 	}
 	if q.admitLocked(1) {
-		due := o.endedAt.add(o.result.requeueAfter)
+		due := a.endedAt.add(a.result.requeueAfter)
 		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
 		q.timer.fireBy(due)
 	}
@@ -270,30 +237,31 @@ func (q *RateLimitingQueue[T]) requeueAfterLocked(e *entry[T], o *outcome) {
 
 // applyLocked carries out the decision for an unsuccessful attempt. It returns
 // the time until the item is retried, or zero if it will not be.
-func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn time.Duration) {
-	q.setHistoryLocked(e, o.decision.history)
+func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration) {
+	e := a.entry
+	q.setHistoryLocked(e, a.decision.history)
 
-	switch o.decision.action {
+	switch a.decision.action {
 	case actionPostpone:
 		q.stats.Postponed++
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRestore:
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
-		e.ensureExtra().suspects = o.suspects
-		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
-		q.retryLocked(e, e.attemptPriority(), o.endedAt.add(delay))
+		e.ensureExtra().suspects = a.suspects
+		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
+		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
 	case actionDiscard:
-		q.discardLocked(e, o)
+		q.discardLocked(a)
 	}
 
-	if o.result.retryAfter > 0 {
-		e.extendHardBackoff(o.endedAt.add(o.result.retryAfter))
+	if a.result.retryAfter > 0 {
+		e.extendHardBackoff(a.endedAt.add(a.result.retryAfter))
 	}
 	if !e.dirty || q.phase != phaseOpen {
 		return 0
 	}
-	return o.endedAt.until(e.delays().notBefore())
+	return a.endedAt.until(e.delays().notBefore())
 }
 
 // discardCooldown is the minimum time between discarding an item and attempting
@@ -302,17 +270,18 @@ func (q *RateLimitingQueue[T]) applyLocked(e *entry[T], o *outcome) (retryIn tim
 const discardCooldown = time.Second
 
 // discardLocked gives up on the item of a failed attempt.
-func (q *RateLimitingQueue[T]) discardLocked(e *entry[T], o *outcome) {
+func (q *RateLimitingQueue[T]) discardLocked(a *attempt[T]) {
+	e := a.entry
 	q.stats.Discarded++
 
 	// An Add during the attempt is new work, so it survives the discard, and
 	// backs off as it would after any other failure.
 	if e.dirty && !q.RetryOnAdd {
-		delay := q.chargeLimiterLocked(e.item, o.decision.streak, o.jitter)
-		e.extendHardBackoff(o.endedAt.add(delay))
+		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
+		e.extendHardBackoff(a.endedAt.add(delay))
 	}
 	if q.phase == phaseOpen {
-		e.extendHardBackoff(o.endedAt.add(discardCooldown))
+		e.extendHardBackoff(a.endedAt.add(discardCooldown))
 	}
 	forget(q.Limiter, e.item)
 }

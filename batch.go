@@ -10,15 +10,6 @@ import (
 // This file contains batches: their results per item, waiting for one to fill,
 // and bisecting one that fails.
 
-// A batch holds the attempts that one worker has in flight. The worker sets
-// their outcomes, and the dispatcher changes everything else.
-type batch[T comparable] struct {
-	attempts   []attempt[T]
-	numSettled int    // attempts whose results the queue has recorded
-	samples    int    // how often the watchdog has seen these attempts
-	waiter     waiter // the worker's place among the queue's getters
-}
-
 // ItemErrors lets [Runner.ProcessBatch] return a separate result for each item.
 // Items that are absent or map to nil have succeeded, so a nil or empty
 // ItemErrors means success, even if it is wrapped.
@@ -91,35 +82,62 @@ func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErr
 
 // waitBatch blocks until an item is ready and BatchWait allows a batch to
 // start. It reports false if the run is over.
-func (d *dispatcher[T]) waitBatch(b *batch[T]) bool {
+func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
 	q := d.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	if d.config.BatchWait > 0 {
-		q.ready.startTiming()
-	}
-	timeLeft := func() time.Duration {
-		return now().until(q.ready.nonEmptySince.add(d.config.BatchWait))
+		q.ready.clock.enable()
 	}
 	due := func() bool {
 		full := q.ready.len >= d.config.BatchSize
 		finishing := q.finishing > 0 || q.phase != phaseOpen
 		producersBlocked := q.fullLocked() && q.processing.len == 0
-		overdue := timeLeft() == 0 || q.ready.unblocked
+		overdue := q.ready.clock.timeLeft(d.config.BatchWait) == 0
 		return full || overdue || finishing || producersBlocked
 	}
 
-	for d.waitReadyLocked(b) {
+	for d.waitReadyLocked(s) {
 		q.wakeGetterLocked() // we take no item yet, so pass the signal on
 		if due() {
 			return true
 		}
-		ctx, cancel := context.WithTimeout(d.ctx, timeLeft())
+		ctx, cancel := context.WithTimeout(d.ctx, q.ready.clock.timeLeft(d.config.BatchWait))
 		q.batchWaiters.waitUntil(ctx, &q.mu, due)
 		cancel()
 	}
 	return false
+}
+
+// A batchClock measures how long a queue has had something to deliver, which is
+// at least as long as any item has waited for a batch. It is off until enabled,
+// to spare other programs the cost of reading the time.
+type batchClock struct {
+	enabled bool
+	start   instant
+}
+
+func (c *batchClock) enable() {
+	if !c.enabled {
+		c.enabled = true
+		c.restart()
+	}
+}
+
+func (c *batchClock) restart() {
+	if c.enabled {
+		c.start = now()
+	}
+}
+
+// expire moves the start to the distant past, which ends any wait.
+func (c *batchClock) expire() {
+	c.start = 0
+}
+
+func (c *batchClock) timeLeft(wait time.Duration) time.Duration {
+	return now().until(c.start.add(wait))
 }
 
 // A bisector finds the bad item of a batch that fails as a whole. Every item of
@@ -136,7 +154,7 @@ func (b *bisector[T]) observe(attempts []attempt[T]) {
 	switch first := &attempts[0]; {
 	case first.succeeded() && first.entry.suspects() > 0:
 		b.successes++
-	case !first.succeeded() && first.outcome.suspects > 0:
+	case first.suspects > 0:
 		b.successes = 0
 	}
 }
@@ -157,8 +175,8 @@ func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
 
 // attemptLimit returns the limit on attempts that applies to a failure. An item
 // is not discarded while another may be to blame, unless retries are disabled.
-func (b *bisector[T]) attemptLimit(o *outcome) int {
-	if o.suspects > 1 && b.maxAttempts > 1 {
+func (b *bisector[T]) attemptLimit(a *attempt[T]) int {
+	if a.suspects > 1 && b.maxAttempts > 1 {
 		return noMaxAttempts
 	}
 	return b.maxAttempts

@@ -9,9 +9,6 @@ import (
 // takes their results, and tells the pool when the work is over. It is the
 // boundary between the two layers, so neither the pool nor a worker touches the
 // queue's mutex or entries.
-//
-// An attempt ends in two steps. Settling records its result, as Forget or
-// AddRateLimited would, and releasing ends its hold on the item, as Done would.
 type dispatcher[T comparable] struct {
 	queue  *RateLimitingQueue[T]
 	config *Runner[T]
@@ -22,11 +19,23 @@ type dispatcher[T comparable] struct {
 	stop context.CancelFunc
 
 	// The queue's mutex guards the fields below.
-	batches   []*batch[T]    // one per worker
+	slots     []*slot[T]     // one per worker
 	delivered bool           // an attempt has started
 	discards  *discardLog[T] // nil if the run does not return its discards
 	bisector  bisector[T]
 	watchdog  *watchdog[T]
+}
+
+// A slot is the dispatcher's record of one worker. The worker sets the results
+// of the attempts, and only reads the rest.
+type slot[T comparable] struct {
+	attempts []attempt[T] // the batch in flight
+	samples  int          // how often the watchdog has seen that batch
+	waiter   waiter       // the worker's place among the queue's getters
+
+	// numSettled is how many of the attempts have been settled. It lets settling
+	// resume if the Limiter calls runtime.Goexit halfway through.
+	numSettled int
 }
 
 // newDispatcher returns a dispatcher that starts attempts until ctx is done.
@@ -39,97 +48,94 @@ func newDispatcher[T comparable](ctx context.Context, config *Runner[T], discard
 	}
 	d.ctx, d.stop = context.WithCancel(ctx)
 	for range config.Workers {
-		d.batches = append(d.batches, new(batch[T]))
+		d.slots = append(d.slots, new(slot[T]))
 	}
-	d.watchdog = newWatchdog(&d.queue.mu, d.batches)
+	d.watchdog = newWatchdog(&d.queue.mu, d.slots)
 	return d
 }
 
-// releaseAndStart is like release, but then blocks until it has started new
-// attempts. It reports false if the run is over. Doing both in one
-// critical section means that a busy worker locks the queue once per call.
-func (d *dispatcher[T]) releaseAndStart(b *batch[T]) bool {
+// start blocks until it has started a batch in s. It reports false if the run is
+// over.
+func (d *dispatcher[T]) start(s *slot[T]) bool {
+	d.queue.mu.Lock()
+	defer d.queue.mu.Unlock()
+	return d.waitReadyLocked(s) && d.tryStartLocked(s)
+}
+
+// settle records the results of s in the queue, but leaves its items processing.
+func (d *dispatcher[T]) settle(s *slot[T]) {
+	d.queue.mu.Lock()
+	defer d.queue.mu.Unlock()
+	d.settleLocked(s)
+}
+
+// release ends the settled attempts in s.
+func (d *dispatcher[T]) release(s *slot[T]) {
+	d.queue.mu.Lock()
+	defer d.queue.mu.Unlock()
+	d.releaseLocked(s)
+}
+
+// advance is settle, release and start in one critical section, so that a busy
+// worker locks the queue only once per call.
+func (d *dispatcher[T]) advance(s *slot[T]) bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
 
-	d.settleLocked(b)
-	d.releaseLocked(b)
-	if !d.waitReadyLocked(b) {
-		return false
-	}
-	d.startLocked(b)
-	return true
+	d.settleLocked(s)
+	d.releaseLocked(s)
+	return d.waitReadyLocked(s) && d.tryStartLocked(s)
 }
 
-// settle records the results of b in the queue, but leaves its items processing.
-func (d *dispatcher[T]) settle(b *batch[T]) {
+// tryStart is like start but reports false instead of blocking.
+func (d *dispatcher[T]) tryStart(s *slot[T]) bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
-	d.settleLocked(b)
+	return d.ctx.Err() == nil && d.tryStartLocked(s)
 }
 
-// release settles b, unless that has been done, and releases its items.
-func (d *dispatcher[T]) release(b *batch[T]) {
-	d.queue.mu.Lock()
-	defer d.queue.mu.Unlock()
-
-	d.settleLocked(b)
-	d.releaseLocked(b)
-}
-
-// tryStart starts attempts in b if an item is ready, and reports whether it did.
-func (d *dispatcher[T]) tryStart(b *batch[T]) bool {
-	d.queue.mu.Lock()
-	defer d.queue.mu.Unlock()
-
-	if d.ctx.Err() != nil || !d.queue.canGetLocked() {
-		return false
-	}
-	d.startLocked(b)
-	return true
-}
-
-// startLocked corresponds to Get. It takes ready items until b is as large as
-// all of them allow. The caller must have checked canGetLocked.
-func (d *dispatcher[T]) startLocked(b *batch[T]) {
+// tryStartLocked corresponds to Get. It takes ready items until the batch is as
+// large as all of them allow, and reports whether there were any.
+func (d *dispatcher[T]) tryStartLocked(s *slot[T]) bool {
 	q := d.queue
 	size := d.config.BatchSize
-	for {
+	for len(s.attempts) < size && q.canGetLocked() {
+		if size > 1 {
+			size = min(size, d.bisector.maxBatchSize(q.ready.peek()))
+			if len(s.attempts) >= size {
+				break // the next item needs a smaller batch
+			}
+		}
 		e, waited := q.getLocked()
 		e.runnerOwned = true
-		b.attempts = append(b.attempts, attempt[T]{item: e.item, entry: e, waited: waited})
-
-		size = min(size, d.bisector.maxBatchSize(e))
-		n := len(b.attempts)
-		if n == size || !q.canGetLocked() || d.bisector.maxBatchSize(q.ready.peek()) <= n {
-			break
-		}
+		s.attempts = append(s.attempts, attempt[T]{item: e.item, entry: e, waited: waited})
+	}
+	if len(s.attempts) == 0 {
+		return false
 	}
 
 	d.delivered = true
-	b.samples = 0
+	s.samples = 0
 	d.watchdog.armLocked()
+	return true
 }
 
 // settleLocked corresponds to Forget or AddRateLimited.
-func (d *dispatcher[T]) settleLocked(b *batch[T]) {
-	if b.numSettled == len(b.attempts) {
-		return
-	}
-	d.bisector.observe(b.attempts)
+func (d *dispatcher[T]) settleLocked(s *slot[T]) {
+	d.bisector.observe(s.attempts)
 
 	q := d.queue
-	for ; b.numSettled < len(b.attempts); b.numSettled++ {
-		a := &b.attempts[b.numSettled]
+	for ; s.numSettled < len(s.attempts); s.numSettled++ {
+		a := &s.attempts[s.numSettled]
 		a.worked = q.ageLocked(a.entry)
-		switch o := a.outcome; {
+		switch {
 		case a.entry.canceled:
 			continue
 		case a.succeeded():
 			q.succeedLocked(a)
 		default:
-			o.decision = decide(&o.result, a.entry.history(), d.bisector.attemptLimit(o))
-			o.retryIn = q.applyLocked(a.entry, o)
+			a.decision = decide(&a.result, a.entry.history(), d.bisector.attemptLimit(a))
+			a.retryIn = q.applyLocked(a)
 		}
 		if d.discards != nil {
 			d.discards.update(a)
@@ -137,18 +143,18 @@ func (d *dispatcher[T]) settleLocked(b *batch[T]) {
 	}
 }
 
-// releaseLocked corresponds to Done. It leaves b empty.
-func (d *dispatcher[T]) releaseLocked(b *batch[T]) {
-	for i := range b.attempts {
-		d.queue.doneLocked(b.attempts[i].entry)
+// releaseLocked corresponds to Done. It leaves s empty.
+func (d *dispatcher[T]) releaseLocked(s *slot[T]) {
+	for i := range s.attempts {
+		d.queue.doneLocked(s.attempts[i].entry)
 	}
-	b.attempts = resetSlice(b.attempts)
-	b.numSettled = 0
+	s.attempts = resetSlice(s.attempts)
+	s.numSettled = 0
 }
 
 // waitReadyLocked blocks until an item is ready, releasing the mutex while it
 // waits. It reports false if the run is over.
-func (d *dispatcher[T]) waitReadyLocked(b *batch[T]) bool {
+func (d *dispatcher[T]) waitReadyLocked(s *slot[T]) bool {
 	q := d.queue
 
 	// Unlike Get, keep waiting after a shutdown: another consumer may still
@@ -157,7 +163,7 @@ func (d *dispatcher[T]) waitReadyLocked(b *batch[T]) bool {
 		if q.canGetLocked() {
 			return true
 		}
-		q.getters.waitWith(&b.waiter, &q.mu)
+		q.getters.waitWith(&s.waiter, &q.mu)
 	}
 	return false
 }
@@ -192,7 +198,7 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 	switch {
 	case q.phase == phaseOpen && q.idleLocked():
 		return endIdle
-	case d.awaitingSyncLocked():
+	case d.pausedSinceStartLocked():
 		return endUnsynced
 	default:
 		return endStopped
@@ -208,15 +214,15 @@ const (
 	endUnsynced               // likewise, before the initial list had even arrived
 )
 
-// awaitingSync reports whether the queue is paused and has delivered nothing to
+// pausedSinceStart reports whether the queue is paused and has delivered nothing to
 // this run, as is the case until every informer that feeds it has synced.
-func (d *dispatcher[T]) awaitingSync() bool {
+func (d *dispatcher[T]) pausedSinceStart() bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
-	return d.awaitingSyncLocked()
+	return d.pausedSinceStartLocked()
 }
 
-func (d *dispatcher[T]) awaitingSyncLocked() bool {
+func (d *dispatcher[T]) pausedSinceStartLocked() bool {
 	return d.queue.pauses > 0 && !d.delivered
 }
 
@@ -243,7 +249,7 @@ func (l *discardLog[T]) update(a *attempt[T]) {
 	switch {
 	case a.succeeded():
 		l.byItem.Delete(a.item)
-	case a.discarded():
+	case a.decision.action == actionDiscard:
 		l.lastSeq++
 		l.byItem.Set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
 		if l.byItem.Len() > l.limit {

@@ -163,6 +163,24 @@ func joinErrors(a, b error) error {
 	return errors.Join(a, b)
 }
 
+// mask returns err in a form that another queue treats as an ordinary failure.
+func mask(err error) error {
+	return classify(err).maskedErr()
+}
+
+// A markerMask is an error that counts as an ordinary failure whatever it
+// wraps, because another queue has already obeyed the markers inside it.
+type markerMask interface {
+	masksMarkers()
+}
+
+// A maskedError wraps an error whose markers a queue has already obeyed.
+// errors.Is and errors.As see through it, but classify does not.
+type maskedError struct{ error }
+
+func (e *maskedError) Unwrap() error { return e.error }
+func (e *maskedError) masksMarkers() {}
+
 // A PanicError reports that a callback panicked. It is always an ordinary
 // failure, even if its value is a marker such as [Terminal].
 type PanicError struct {

@@ -59,14 +59,16 @@ func newRunLog(ctx context.Context, logger *slog.Logger) *runLog {
 	}
 }
 
-// log writes a line, unless msg is over its budget.
+// log writes a line, or suppresses it if msg is over its budget.
 func (l *runLog) log(level slog.Level, msg string, args ...any) {
 	if l.allow(level, msg) {
 		l.logger.Log(l.ctx, level, msg, args...)
+	} else {
+		l.suppress(msg)
 	}
 }
 
-// allow reports whether a line may be written, and otherwise counts it.
+// allow reports whether the budget of msg has room for another line.
 func (l *runLog) allow(level slog.Level, msg string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,14 +78,16 @@ func (l *runLog) allow(level slog.Level, msg string) bool {
 		b = &logBudget{limiter: rate.NewLimiter(rate.Every(logInterval), logBurst), level: level}
 		l.budgets[msg] = b
 	}
-	if b.limiter.Allow() {
-		return true
-	}
-	if msg != msgDiscarded { // discards are summarized by name instead
-		b.suppressed++
-		l.scheduleFlushLocked()
-	}
-	return false
+	return b.limiter.Allow()
+}
+
+// suppress counts a line that allow has refused, for a later summary.
+func (l *runLog) suppress(msg string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.budgets[msg].suppressed++
+	l.scheduleFlushLocked()
 }
 
 // deferDiscard names a discarded item in a later summary. Counting it would not
@@ -146,10 +150,10 @@ func logAttempts[T comparable](l *runLog, attempts []attempt[T]) {
 			continue
 		}
 
-		line := logLine[T]{level: level, msg: msg, outcome: a.outcome, items: []T{a.item}}
+		line := logLine[T]{level: level, msg: msg, first: a, items: []T{a.item}}
 		j := slices.IndexFunc(batchLines, func(other logLine[T]) bool { return other.msg == msg })
 		switch {
-		case !a.outcome.batchWide:
+		case !a.batchWide:
 			line.writeTo(l)
 		case j >= 0:
 			batchLines[j].items = append(batchLines[j].items, a.item)
@@ -164,20 +168,16 @@ func logAttempts[T comparable](l *runLog, attempts []attempt[T]) {
 
 // logMessage returns the level and message for a, or false if a is not logged.
 func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
-	if a.succeeded() {
-		return 0, "", false
-	}
-	o := a.outcome
 	switch {
-	case o.decision.action == actionDiscard:
+	case a.decision.action == actionDiscard:
 		return slog.LevelError, msgDiscarded, true
-	case o.result.panicked:
+	case a.result.panicked:
 		return slog.LevelError, "typedqueue: attempt panicked", true
-	case o.decision.action == actionRetry && (isPowerOfTwo(o.decision.streak) || o.stopping):
+	case a.decision.action == actionRetry && (isPowerOfTwo(a.decision.streak) || a.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
-	case o.decision.action == actionPostpone && isPowerOfTwo(o.decision.streak):
+	case a.decision.action == actionPostpone && isPowerOfTwo(a.decision.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case o.decision.action == actionRestore && o.result.failedWhileStopping:
+	case a.decision.action == actionRestore && a.result.failedWhileStopping:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -189,21 +189,23 @@ func isPowerOfTwo(n int) bool {
 
 // A logLine describes one or more attempts that have the same error.
 type logLine[T comparable] struct {
-	level   slog.Level
-	msg     string
-	outcome *outcome // of the first item
-	items   []T
+	level slog.Level
+	msg   string
+	first *attempt[T]
+	items []T
 }
 
 func (line logLine[T]) writeTo(l *runLog) {
 	switch {
 	case l.allow(line.level, line.msg):
 		l.logger.Log(l.ctx, line.level, line.msg, line.args()...)
-	case line.msg == msgDiscarded:
-		err := summarize(line.outcome.result.err)
+	case line.first.decision.action == actionDiscard:
+		err := summarize(line.first.result.err)
 		for _, item := range line.items {
 			l.deferDiscard(describeHeld(item), err)
 		}
+	default:
+		l.suppress(line.msg)
 	}
 }
 
@@ -221,13 +223,13 @@ func (line logLine[T]) args() []any {
 		args = []any{"count", len(line.items), "items", names}
 	}
 
-	o := line.outcome
-	args = append(args, "err", o.result.err)
-	if o.decision.streak > 0 {
-		args = append(args, "attempt", o.decision.streak)
+	a := line.first
+	args = append(args, "err", a.result.err)
+	if a.decision.streak > 0 {
+		args = append(args, "attempt", a.decision.streak)
 	}
-	if o.retryIn > 0 {
-		args = append(args, "retryIn", o.retryIn)
+	if a.retryIn > 0 {
+		args = append(args, "retryIn", a.retryIn)
 	}
 	return args
 }
@@ -235,18 +237,18 @@ func (line logLine[T]) args() []any {
 // A watchdog logs the calls that take longer than slowThreshold. It samples the
 // batches in flight, which spares each call a clock reading and a timer.
 type watchdog[T comparable] struct {
-	mu      *sync.Mutex // the queue's; guards armed and the batches
-	batches []*batch[T]
-	timer   *time.Timer
-	armed   bool // timer is set, which it is not while the workers are idle
+	mu    *sync.Mutex // the queue's; guards armed and the batches
+	slots []*slot[T]
+	timer *time.Timer
+	armed bool // timer is set, which it is not while the workers are idle
 }
 
 // sampleInterval is how often a watchdog looks at the batches. It notices a slow
 // call up to two intervals late, and never early.
 const sampleInterval = 500 * time.Millisecond
 
-func newWatchdog[T comparable](mu *sync.Mutex, batches []*batch[T]) *watchdog[T] {
-	return &watchdog[T]{mu: mu, batches: batches, timer: time.NewTimer(sampleInterval), armed: true}
+func newWatchdog[T comparable](mu *sync.Mutex, slots []*slot[T]) *watchdog[T] {
+	return &watchdog[T]{mu: mu, slots: slots, timer: time.NewTimer(sampleInterval), armed: true}
 }
 
 // run logs the first item of each slow call, until ctx is done.
@@ -273,13 +275,13 @@ func (w *watchdog[T]) sample() (slow []T) {
 	defer w.mu.Unlock()
 
 	w.armed = false
-	for _, b := range w.batches {
-		if len(b.attempts) == 0 || b.samples == slowSamples {
+	for _, s := range w.slots {
+		if len(s.attempts) == 0 || s.samples == slowSamples {
 			continue
 		}
-		b.samples++
-		if b.samples == slowSamples {
-			slow = append(slow, b.attempts[0].item)
+		s.samples++
+		if s.samples == slowSamples {
+			slow = append(slow, s.attempts[0].item)
 		}
 		w.armLocked()
 	}

@@ -25,15 +25,7 @@ type readyQueue[T comparable] struct {
 	// back, which results in round-robin order.
 	rotation priorityQueue[*group[T]]
 
-	// nonEmptySince is when an entry was last pushed while none could be popped,
-	// which bounds the time that any has waited for a batch. To spare other
-	// programs the clock reading, it is maintained only once timed is set.
-	timed         bool
-	nonEmptySince instant
-
-	// unblocked reports that a group has dropped below its limit since then. Its
-	// entries may have waited longer.
-	unblocked bool
+	clock batchClock
 }
 
 // A group holds the entries for which GroupBy returned the same name.
@@ -50,9 +42,8 @@ func (g *group[T]) load() int { return g.processing }
 
 // push adds e behind the other entries of its group and priority.
 func (r *readyQueue[T]) push(e *entry[T]) {
-	if r.timed && !r.canPop() {
-		r.nonEmptySince = now()
-		r.unblocked = false
+	if !r.canPop() {
+		r.clock.restart()
 	}
 	r.len++
 	if !r.grouped {
@@ -67,16 +58,6 @@ func (r *readyQueue[T]) push(e *entry[T]) {
 	}
 	g.ready.push(e)
 	r.updateGroup(g)
-}
-
-// startTiming makes r maintain nonEmptySince. Entries that are already in r
-// count as new.
-func (r *readyQueue[T]) startTiming() {
-	if !r.timed {
-		r.timed = true
-		r.nonEmptySince = now()
-		r.unblocked = false
-	}
 }
 
 // canPop reports whether there is an entry whose group is below its limit.
@@ -120,7 +101,7 @@ func (r *readyQueue[T]) releaseGroupSlot(e *entry[T]) bool {
 		r.rotation.remove(g)
 		g.inRotation = false
 	} else if g.ready.len > 0 {
-		r.unblocked = true
+		r.clock.expire() // these entries were held back, perhaps for long
 	}
 	g.processing--
 	r.updateGroup(g)
@@ -198,20 +179,12 @@ type priorityQueue[E ranked[E]] struct {
 // urgent work only about 6% of the throughput.
 const starvationInterval = 16
 
-// loadHandicap returns the number of pushes by which an element with the given
-// load counts as younger than it is.
-//
-// A group of slow items is usually the oldest, so without a handicap the rule
-// against starvation would give it one worker after another. The handicap grows
-// quadratically, to hold back a group with many workers but not one with a single
-// hung attempt. It turns linear at high loads, which one large batch can cause.
-func loadHandicap(load int) uint64 {
-	const (
-		base       = 256 // 128 deliveries, as each pushes a group at Get and at Done
-		linearFrom = 8   // the size of a typical pool
-	)
-	return base * uint64(load) * uint64(min(load, linearFrom))
-}
+// loadHandicap is the number of pushes by which each unit of load makes an
+// element count as younger. A group of slow items is usually the oldest, so
+// without it the rule against starvation would give that group one worker after
+// another. A larger value shares workers more evenly, but makes a group with a
+// hung attempt wait longer.
+const loadHandicap = 800
 
 // A level holds the elements of one priority and load.
 type level[E ranked[E]] struct {
@@ -240,7 +213,7 @@ func (r *rank[E]) ranking() *rank[E] { return r }
 func (p *priorityQueue[E]) push(e E) {
 	r, load := e.ranking(), e.load()
 	p.lastSeq++
-	r.seq = p.lastSeq + loadHandicap(load)
+	r.seq = p.lastSeq + uint64(load)*loadHandicap
 
 	// Most queues use a single priority, so try the top level first.
 	i := len(p.levels) - 1

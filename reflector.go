@@ -39,10 +39,8 @@ type Sink[V any] interface {
 
 	// Delete reports that an object has been deleted, and that obj was its
 	// final state. A Source that knows only the key may pass an object with
-	// nothing else set. To have handlers see the stored version instead, call
-	// DeleteKey, which every Sink of this package also has:
-	//
-	//	sink.(interface{ DeleteKey(string) }).DeleteKey(key)
+	// nothing else set. To have handlers see the stored version instead, assert
+	// that the Sink has a DeleteKey method, as all those of this package do.
 	Delete(obj V)
 
 	// Replace reports that objs are all the objects that exist.

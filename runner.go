@@ -233,7 +233,8 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 }
 
 // A Runnable is a background task that a [Runner] depends on. [Informer]
-// implements it.
+// implements it. To wrap an Informer, embed it, so that a Runner can restart it
+// after a failure.
 type Runnable interface {
 	// Run runs the task until ctx is done, and then returns nil or the
 	// context's error. Returning sooner is a failure.
@@ -366,8 +367,8 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discar
 	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
 	p.background.Go(func() { p.dispatcher.watchdog.run(backgroundCtx, p.log) })
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
-	for _, b := range p.dispatcher.batches {
-		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, batch: b}
+	for _, s := range p.dispatcher.slots {
+		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, slot: s}
 		p.workers.Go(func() { runWithGoexitCleanup(w.run, w.handleGoexit) })
 	}
 	return p
@@ -483,11 +484,14 @@ func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
 
 	resume = p.config.Queue.Pause()
 	for _, informer := range p.config.Informers {
+		if inf, ok := informer.(restartable); ok {
+			inf.prepareRun()
+		}
 		p.goSupervised(func() error { return runInformer(ctx, informer) })
 	}
 	p.goSupervised(func() error {
 		for _, informer := range p.config.Informers {
-			err := informer.WaitSynced(context.WithValue(ctx, callsRunKey{}, true))
+			err := informer.WaitSynced(ctx)
 			if ctx.Err() != nil {
 				return nil // the run is over, so we stopped waiting
 			}
@@ -501,6 +505,11 @@ func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
 		return nil
 	})
 	return resume
+}
+
+// A restartable is an Informer, or a type that embeds one.
+type restartable interface {
+	prepareRun()
 }
 
 var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
@@ -519,7 +528,7 @@ func runInformer(ctx context.Context, informer Runnable) error {
 // own informers have synced. An informer that feeds the queue but was never
 // started would otherwise stall the program without a trace.
 func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
-	if sleep(ctx, slowThreshold) && p.dispatcher.awaitingSync() {
+	if sleep(ctx, slowThreshold) && p.dispatcher.pausedSinceStart() {
 		p.log.log(slog.LevelWarn,
 			"typedqueue: queue is still paused, perhaps by an informer that is not in Runner.Informers")
 	}

@@ -1114,6 +1114,14 @@ func TestInformerFailureEndsRun(t *testing.T) {
 	}
 }
 
+// A lateInformer starts late, so that WaitSynced is sure to come before Run.
+type lateInformer struct{ *Informer[string, string] }
+
+func (inf lateInformer) Run(ctx context.Context) error {
+	time.Sleep(time.Second)
+	return inf.Informer.Run(ctx)
+}
+
 func TestRunnerCanRunAgainAfterItsInformerFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		listErr := Terminal(errTest)
@@ -1124,13 +1132,7 @@ func TestRunnerCanRunAgainAfterItsInformerFailed(t *testing.T) {
 		r := newTestRunner[string]()
 		r.Process = backend.call
 		inf.Feed(r.Queue)
-
-		// Start late, so that WaitSynced is sure to see the previous failure.
-		runLate := func(ctx context.Context) error {
-			time.Sleep(time.Second)
-			return inf.Run(ctx)
-		}
-		r.Informers = []Runnable{fakeRunnable{run: runLate, waitSynced: inf.WaitSynced}}
+		r.Informers = []Runnable{lateInformer{inf}}
 		checkErrorIs(t, "first Run()", r.Run(t.Context()), errTest)
 
 		listErr = nil

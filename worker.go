@@ -13,35 +13,44 @@ type worker[T comparable] struct {
 	pool       *pool[T]
 	config     *Runner[T]
 	dispatcher *dispatcher[T]
-	batch      *batch[T]
+	slot       *slot[T]
 }
 
-// run processes items until the run ends. It is the loop that a user of the
-// queue would write by hand, with a [dispatcher] in place of Get, Forget,
-// AddRateLimited and Done.
+// run processes items until the run ends. Its steps are those of a hand-written
+// worker:
+//
+//	start    Get
+//	process  call Process, and classify its error
+//	settle   Forget or AddRateLimited; see attempt.go
+//	report   log and call back, while no other worker can have the item
+//	release  Done
 func (w *worker[T]) run() {
-	started := w.releaseAndStart() // there is nothing to release yet
+	started := w.start()
 	for started {
-		w.process(w.batch.attempts)
+		w.process(w.slot.attempts)
 
-		// A report needs to know what the queue made of the results. It comes
-		// before the items are released, so that no other worker can have them.
-		if w.needsReport() {
-			w.dispatcher.settle(w.batch)
+		if w.needsReport() || w.paced() {
+			w.dispatcher.settle(w.slot)
 			w.report()
+			w.dispatcher.release(w.slot)
+			started = w.start()
+		} else {
+			started = w.dispatcher.advance(w.slot) // the same, with one lock
 		}
-		started = w.releaseAndStart()
 	}
 }
 
-// releaseAndStart settles and releases the batch, and blocks until it has
-// started another. It reports false if the run is over.
-func (w *worker[T]) releaseAndStart() bool {
-	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
-		w.dispatcher.release(w.batch)
+// start blocks until it has started a batch. It reports false if the run is over.
+func (w *worker[T]) start() bool {
+	if w.paced() {
 		return w.startPaced()
 	}
-	return w.dispatcher.releaseAndStart(w.batch)
+	return w.dispatcher.start(w.slot)
+}
+
+// paced reports whether a call must wait for more than a ready item.
+func (w *worker[T]) paced() bool {
+	return w.config.BatchWait > 0 || w.config.RateLimit != nil
 }
 
 // process makes one call for a batch. If the call returns an error or panics,
@@ -99,24 +108,24 @@ func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err e
 	stopping := w.pool.runCtx.Err() != nil
 	timedOut := context.Cause(ctx) == w.pool.errTimeout
 	interrupted := stopping && !timedOut
-	shared := outcome{
-		result:    w.classifyCall(batchErr, interrupted),
-		batchWide: true,
-		stopping:  stopping,
-		endedAt:   now(),
-		jitter:    rand.Float64(),
-	}
-	if shared.result.kind == resultFailure {
-		shared.suspects = len(attempts)
-	}
+	batchResult := w.classifyCall(batchErr, interrupted)
+	endedAt, jitter := now(), rand.Float64()
 
 	for i := range attempts {
-		o := shared
-		if itemErr := itemErrs[attempts[i].item]; itemErr != nil {
-			o.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
-			o.batchWide = false
+		a := &attempts[i]
+		a.stopping = stopping
+		a.endedAt = endedAt
+		a.jitter = jitter
+		if batchResult.kind == resultFailure {
+			a.suspects = len(attempts)
 		}
-		attempts[i].outcome = &o
+
+		if itemErr := itemErrs[a.item]; itemErr != nil {
+			a.result = w.classifyCall(joinErrors(itemErr, batchErr), interrupted)
+		} else {
+			a.result = batchResult
+			a.batchWide = true
+		}
 	}
 }
 
@@ -161,14 +170,14 @@ func itemsOf[T comparable](attempts []attempt[T]) []T {
 // markInterrupted makes the items return to the queue without a failure.
 func markInterrupted[T comparable](attempts []attempt[T]) {
 	for i := range attempts {
-		attempts[i].outcome = &outcome{result: result{kind: resultInterrupted}}
+		attempts[i].result = result{kind: resultInterrupted}
 	}
 }
 
 // needsReport reports whether the batch concerns the log or a callback.
 func (w *worker[T]) needsReport() bool {
-	for i := range w.batch.attempts {
-		if !w.batch.attempts[i].succeeded() {
+	for i := range w.slot.attempts {
+		if !w.slot.attempts[i].succeeded() {
 			return true
 		}
 	}
@@ -177,13 +186,14 @@ func (w *worker[T]) needsReport() bool {
 
 // report logs the settled batch and passes it to the callbacks.
 func (w *worker[T]) report() {
-	logAttempts(w.pool.log, w.batch.attempts)
-	for i := range w.batch.attempts {
-		a := &w.batch.attempts[i]
+	logAttempts(w.pool.log, w.slot.attempts)
+	for i := range w.slot.attempts {
+		a := &w.slot.attempts[i]
 		if w.config.Queue.OnDone != nil {
 			w.config.Queue.OnDone(a.item, a.worked)
 		}
-		if a.failed() && w.config.OnFailure != nil {
+		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
+		if failed && w.config.OnFailure != nil {
 			w.config.OnFailure(a.failure())
 		}
 	}
@@ -193,11 +203,11 @@ func (w *worker[T]) report() {
 // returns the worker's unsettled items to the queue.
 func (w *worker[T]) handleGoexit() {
 	w.pool.abort(errGoexit)
-	defer w.dispatcher.release(w.batch)
+	defer w.dispatcher.release(w.slot)
 
-	if unsettled := w.batch.attempts[w.batch.numSettled:]; len(unsettled) > 0 {
+	if unsettled := w.slot.attempts[w.slot.numSettled:]; len(unsettled) > 0 {
 		markInterrupted(unsettled)
-		w.dispatcher.settle(w.batch)
+		w.dispatcher.settle(w.slot)
 		w.report()
 	}
 }
@@ -212,8 +222,8 @@ func (w *worker[T]) startPaced() bool {
 	w.pool.paceSem <- struct{}{}
 	defer func() { <-w.pool.paceSem }()
 
-	for w.dispatcher.waitBatch(w.batch) && w.waitToken() {
-		if w.dispatcher.tryStart(w.batch) {
+	for w.dispatcher.waitBatch(w.slot) && w.waitToken() {
+		if w.dispatcher.tryStart(w.slot) {
 			return true
 		}
 		// The items have gone. Forfeit the token rather than block holding it.
