@@ -52,14 +52,13 @@ func (a *attempt[T]) failure() Failure[T] {
 
 // A result is a classified error. The zero value is a plain success.
 type result struct {
-	err                 error
-	kind                resultKind
-	panicked            bool          // err contains a PanicError
-	failedWhileStopping bool          // for resultInterrupted: err is more than a cancellation
-	hasItemErrors       bool          // err contains an ItemErrors
-	requeue             bool          // err contains a RequeueAfter
-	requeueAfter        time.Duration // the shortest RequeueAfter, if requeue is set
-	retryAfter          time.Duration // the longest RetryAfter, or zero
+	err           error
+	kind          resultKind
+	panicked      bool          // err contains a PanicError
+	hasItemErrors bool          // err contains an ItemErrors
+	requeue       bool          // err contains a RequeueAfter
+	requeueAfter  time.Duration // the shortest RequeueAfter, if requeue is set
+	retryAfter    time.Duration // the longest RetryAfter, or zero
 }
 
 // A resultKind is the way an attempt ended. The constants are in order of
@@ -190,23 +189,12 @@ type decision struct {
 type action uint8
 
 const (
-	actionIgnore   action = iota // nothing, because the attempt succeeded or was canceled
+	actionNone     action = iota // nothing, because the attempt succeeded or was canceled
 	actionPostpone               // try again after the requested delay
 	actionRestore                // try again as if the attempt had not started
 	actionRetry                  // count a failure and try again after a backoff
 	actionDiscard                // give up
 )
-
-// A history is what a queue remembers about an item's unsuccessful attempts.
-type history struct {
-	failures      int   // consecutive failures; RetryAfter does not reset it
-	postponements int   // consecutive RetryAfter results
-	err           error // error of the last unsuccessful attempt
-}
-
-func (h history) empty() bool {
-	return h.failures == 0 && h.postponements == 0
-}
 
 // succeedLocked records the success of an attempt.
 func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
@@ -248,7 +236,7 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 	case actionRestore:
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
-		e.ensureExtra().suspects = a.suspects
+		e.ensureExtra().lastSuspects = a.suspects
 		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
 		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
 	case actionDiscard:

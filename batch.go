@@ -92,10 +92,8 @@ func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
 	}
 	due := func() bool {
 		full := q.ready.len >= d.config.BatchSize
-		finishing := q.finishing > 0 || q.phase != phaseOpen
-		producersBlocked := q.fullLocked() && q.processing.len == 0
 		overdue := q.ready.clock.timeLeft(d.config.BatchWait) == 0
-		return full || overdue || finishing || producersBlocked
+		return full || overdue || !q.expectsInputLocked()
 	}
 
 	for d.waitReadyLocked(s) {
@@ -151,25 +149,31 @@ type bisector[T comparable] struct {
 
 // observe records the result of one call, before it is settled.
 func (b *bisector[T]) observe(attempts []attempt[T]) {
-	switch first := &attempts[0]; {
-	case first.succeeded() && first.entry.suspects() > 0:
-		b.successes++
-	case first.suspects > 0:
+	first := &attempts[0]
+	failedAsWhole := first.suspects > 0
+	wasRetry := first.entry.lastSuspects() > 0
+	switch {
+	case failedAsWhole:
 		b.successes = 0
+	case wasRetry && first.succeeded():
+		b.successes++
 	}
 }
 
 // maxBatchSize returns the size of the largest batch that e may be part of.
 func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
 	switch {
-	case e.suspects() == 0:
+	case e.lastSuspects() == 0:
 		return b.batchSize
 	case b.maxAttempts != noMaxAttempts && e.history().failures >= b.maxAttempts-1:
 		return 1 // this attempt is the last
 	default:
-		// An outage bisects every batch down to single items. If suspects then
-		// succeed call after call, they were not to blame, so let batches grow.
-		return max((e.suspects()+1)/2, b.successes/2)
+		// An outage bisects every batch down to single items. To recover from
+		// that, batches regrow by one item for every two successful calls. That
+		// is too slow to disturb a real bisection, where every other call fails.
+		half := (e.lastSuspects() + 1) / 2
+		regrown := b.successes / 2
+		return max(half, regrown)
 	}
 }
 

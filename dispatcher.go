@@ -3,6 +3,7 @@ package typedqueue
 import (
 	"cmp"
 	"context"
+	"time"
 )
 
 // A dispatcher is the queue's side of one run: it hands batches to the workers,
@@ -19,18 +20,20 @@ type dispatcher[T comparable] struct {
 	stop context.CancelFunc
 
 	// The queue's mutex guards the fields below.
-	slots     []*slot[T]     // one per worker
-	delivered bool           // an attempt has started
-	discards  *discardLog[T] // nil if the run does not return its discards
+	slots     []*slot[T]      // one per worker
+	delivered bool            // an attempt has started
+	failed    *failedItems[T] // nil if the run does not return its discards
 	bisector  bisector[T]
-	watchdog  *watchdog[T]
+
+	sampleTimer     *time.Timer // see watchSlowCalls
+	sampleScheduled bool        // false while the workers are idle
 }
 
 // A slot is the dispatcher's record of one worker. The worker sets the results
 // of the attempts, and only reads the rest.
 type slot[T comparable] struct {
 	attempts []attempt[T] // the batch in flight
-	samples  int          // how often the watchdog has seen that batch
+	samples  int          // how often watchSlowCalls has seen that batch
 	waiter   waiter       // the worker's place among the queue's getters
 
 	// numSettled is how many of the attempts have been settled. It lets settling
@@ -39,18 +42,19 @@ type slot[T comparable] struct {
 }
 
 // newDispatcher returns a dispatcher that starts attempts until ctx is done.
-func newDispatcher[T comparable](ctx context.Context, config *Runner[T], discards *discardLog[T]) *dispatcher[T] {
+func newDispatcher[T comparable](ctx context.Context, config *Runner[T], failed *failedItems[T]) *dispatcher[T] {
 	d := &dispatcher[T]{
 		queue:    config.Queue,
 		config:   config,
-		discards: discards,
+		failed:   failed,
 		bisector: bisector[T]{batchSize: config.BatchSize, maxAttempts: config.MaxAttempts},
 	}
 	d.ctx, d.stop = context.WithCancel(ctx)
 	for range config.Workers {
 		d.slots = append(d.slots, new(slot[T]))
 	}
-	d.watchdog = newWatchdog(&d.queue.mu, d.slots)
+	d.sampleTimer = time.NewTimer(sampleInterval)
+	d.sampleScheduled = true
 	return d
 }
 
@@ -116,7 +120,7 @@ func (d *dispatcher[T]) tryStartLocked(s *slot[T]) bool {
 
 	d.delivered = true
 	s.samples = 0
-	d.watchdog.armLocked()
+	d.scheduleSampleLocked()
 	return true
 }
 
@@ -137,8 +141,8 @@ func (d *dispatcher[T]) settleLocked(s *slot[T]) {
 			a.decision = decide(&a.result, a.entry.history(), d.bisector.attemptLimit(a))
 			a.retryIn = q.applyLocked(a)
 		}
-		if d.discards != nil {
-			d.discards.update(a)
+		if d.failed != nil {
+			d.failed.update(a)
 		}
 	}
 }
@@ -186,10 +190,8 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 	defer q.mu.Unlock()
 
 	q.idleWaiters.waitUntil(d.ctx, &q.mu, func() bool {
-		// ShutDown ends the wait for a sync, which may never come. In contrast,
-		// the caller of ShutDownWithDrain needs the workers to stay.
-		abandoned := q.shutDownCalls > 0 && !synced()
-		return q.idleLocked() || q.phase == phaseDrained || abandoned
+		// A sync may never come, so ShutDown ends the wait for it.
+		return q.finishedLocked() || (q.abandonedLocked() && !synced())
 	})
 
 	// The queue is still locked, so no worker can take an item that is added
@@ -199,7 +201,7 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 	case q.phase == phaseOpen && q.idleLocked():
 		return endIdle
 	case d.pausedSinceStartLocked():
-		return endUnsynced
+		return endPaused
 	default:
 		return endStopped
 	}
@@ -209,9 +211,9 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 type runEnd uint8
 
 const (
-	endIdle     runEnd = iota // all the work was finished
-	endStopped                // canceled or shut down, so items may remain
-	endUnsynced               // likewise, before the initial list had even arrived
+	endIdle    runEnd = iota // all the work was finished
+	endStopped               // canceled or shut down, so items may remain
+	endPaused                // stopped while still paused, with nothing delivered
 )
 
 // pausedSinceStart reports whether the queue is paused and has delivered nothing to
@@ -226,8 +228,58 @@ func (d *dispatcher[T]) pausedSinceStartLocked() bool {
 	return d.queue.pauses > 0 && !d.delivered
 }
 
-// A discardLog holds the items that were discarded and have not succeeded since.
-type discardLog[T comparable] struct {
+// Slow calls are found by sampling the slots, which spares each call a clock
+// reading and a timer. A call that has been seen slowSamples times has certainly
+// taken longer than slowThreshold.
+const (
+	sampleInterval = 500 * time.Millisecond
+	slowSamples    = int(slowThreshold/sampleInterval) + 2
+)
+
+// watchSlowCalls calls onSlow with the first item of each call that exceeds
+// slowThreshold, until ctx is done.
+func (d *dispatcher[T]) watchSlowCalls(ctx context.Context, onSlow func(T)) {
+	for {
+		select {
+		case <-d.sampleTimer.C:
+			for _, item := range d.sample() {
+				onSlow(item)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// sample returns the first item of each batch that has just become slow.
+func (d *dispatcher[T]) sample() (slow []T) {
+	d.queue.mu.Lock()
+	defer d.queue.mu.Unlock()
+
+	d.sampleScheduled = false
+	for _, s := range d.slots {
+		if len(s.attempts) == 0 || s.samples == slowSamples {
+			continue
+		}
+		s.samples++
+		if s.samples == slowSamples {
+			slow = append(slow, s.attempts[0].item)
+		}
+		d.scheduleSampleLocked()
+	}
+	return slow
+}
+
+func (d *dispatcher[T]) scheduleSampleLocked() {
+	if !d.sampleScheduled {
+		d.sampleScheduled = true
+		d.sampleTimer.Reset(sampleInterval)
+	}
+}
+
+// failedItems collects [IncompleteError.Failed]: the items that were discarded
+// and have not succeeded since.
+type failedItems[T comparable] struct {
 	byItem  *Heap[T, discard[T]] // oldest first
 	lastSeq int
 	limit   int // on the size of byItem
@@ -239,31 +291,31 @@ type discard[T comparable] struct {
 	seq     int
 }
 
-func newDiscardLog[T comparable](limit int) *discardLog[T] {
+func newFailedItems[T comparable](limit int) *failedItems[T] {
 	bySeq := func(a, b discard[T]) int { return cmp.Compare(a.seq, b.seq) }
-	return &discardLog[T]{byItem: NewHeap[T](bySeq), limit: limit}
+	return &failedItems[T]{byItem: NewHeap[T](bySeq), limit: limit}
 }
 
 // update records a settled attempt.
-func (l *discardLog[T]) update(a *attempt[T]) {
+func (f *failedItems[T]) update(a *attempt[T]) {
 	switch {
 	case a.succeeded():
-		l.byItem.Delete(a.item)
+		f.byItem.Delete(a.item)
 	case a.decision.action == actionDiscard:
-		l.lastSeq++
-		l.byItem.Set(a.item, discard[T]{failure: a.failure(), seq: l.lastSeq})
-		if l.byItem.Len() > l.limit {
-			l.byItem.Pop()
-			l.omitted++
+		f.lastSeq++
+		f.byItem.Set(a.item, discard[T]{failure: a.failure(), seq: f.lastSeq})
+		if f.byItem.Len() > f.limit {
+			f.byItem.Pop()
+			f.omitted++
 		}
 	}
 }
 
 // takeAll removes and returns the last failure of each item, oldest first.
-func (l *discardLog[T]) takeAll() []Failure[T] {
+func (f *failedItems[T]) takeAll() []Failure[T] {
 	var failures []Failure[T]
-	for l.byItem.Len() > 0 {
-		_, d, _ := l.byItem.Pop()
+	for f.byItem.Len() > 0 {
+		_, d, _ := f.byItem.Pop()
 		failures = append(failures, d.failure)
 	}
 	return failures

@@ -125,8 +125,8 @@ func (q *Queue[T]) numRemainingLocked() int {
 
 // ShutDown makes the queue reject additions and drops the scheduled ones. Items
 // that are ready, or become ready at Done, are still delivered, and then Get
-// reports shutdown. Delayed items are not delivered, but [Queue.Drain] returns
-// them.
+// reports shutdown. Delayed items are not delivered, but [Queue.Remaining]
+// returns them.
 //
 // ShutDown does not block and may be called more than once. It ends the wait of
 // any Drain or ShutDownWithDrain in progress.
@@ -244,6 +244,24 @@ func (q *Queue[T]) idleLocked() bool {
 		return q.exhaustedLocked()
 	}
 	return q.ready.len == 0 && q.numDelayed == 0 && q.pauses == 0
+}
+
+// finishedLocked reports whether workers have nothing left to wait for.
+func (q *Queue[T]) finishedLocked() bool {
+	return q.idleLocked() || q.phase == phaseDrained
+}
+
+// abandonedLocked reports whether ShutDown itself has been called. Its caller,
+// unlike that of a drain, is not waiting for the work.
+func (q *Queue[T]) abandonedLocked() bool {
+	return q.shutDownCalls > 0
+}
+
+// expectsInputLocked reports whether it is worth waiting for more items. It is
+// not if the work is ending, or if producers cannot add until a worker starts.
+func (q *Queue[T]) expectsInputLocked() bool {
+	producersBlocked := q.fullLocked() && q.processing.len == 0
+	return q.phase == phaseOpen && q.finishing == 0 && !producersBlocked
 }
 
 // wakeAfterProgressLocked wakes the goroutines that the end of an attempt or

@@ -177,7 +177,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case a.decision.action == actionPostpone && isPowerOfTwo(a.decision.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case a.decision.action == actionRestore && a.result.failedWhileStopping:
+	case a.decision.action == actionRestore && a.result.err != nil:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -232,68 +232,6 @@ func (line logLine[T]) args() []any {
 		args = append(args, "retryIn", a.retryIn)
 	}
 	return args
-}
-
-// A watchdog logs the calls that take longer than slowThreshold. It samples the
-// batches in flight, which spares each call a clock reading and a timer.
-type watchdog[T comparable] struct {
-	mu    *sync.Mutex // the queue's; guards armed and the batches
-	slots []*slot[T]
-	timer *time.Timer
-	armed bool // timer is set, which it is not while the workers are idle
-}
-
-// sampleInterval is how often a watchdog looks at the batches. It notices a slow
-// call up to two intervals late, and never early.
-const sampleInterval = 500 * time.Millisecond
-
-func newWatchdog[T comparable](mu *sync.Mutex, slots []*slot[T]) *watchdog[T] {
-	return &watchdog[T]{mu: mu, slots: slots, timer: time.NewTimer(sampleInterval), armed: true}
-}
-
-// run logs the first item of each slow call, until ctx is done.
-func (w *watchdog[T]) run(ctx context.Context, l *runLog) {
-	for {
-		select {
-		case <-w.timer.C:
-			for _, item := range w.sample() {
-				l.log(slog.LevelWarn, "typedqueue: attempt is still running",
-					"item", describe(item), "after", slowThreshold)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// sample returns the first item of each batch that has just become slow.
-func (w *watchdog[T]) sample() (slow []T) {
-	// The first sample may come at the very start of a call.
-	const slowSamples = int(slowThreshold/sampleInterval) + 2
-
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.armed = false
-	for _, s := range w.slots {
-		if len(s.attempts) == 0 || s.samples == slowSamples {
-			continue
-		}
-		s.samples++
-		if s.samples == slowSamples {
-			slow = append(slow, s.attempts[0].item)
-		}
-		w.armLocked()
-	}
-	return slow
-}
-
-// armLocked ensures that there will be another sample.
-func (w *watchdog[T]) armLocked() {
-	if !w.armed {
-		w.armed = true
-		w.timer.Reset(sampleInterval)
-	}
 }
 
 // describe returns a stand-in for item that is safe to format at any time.

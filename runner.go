@@ -188,7 +188,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 
 	stopFinishing := r.Queue.startFinishing(awaitDebounce)
 	defer stopFinishing()
-	p := startPool(ctx, r, newDiscardLog[T](math.MaxInt))
+	p := startPool(ctx, r, newFailedItems[T](math.MaxInt))
 	defer p.cancelRun(nil)
 
 	end := p.wait()
@@ -220,7 +220,7 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 	r.checkConfig()
 
 	const maxFailures = 10_000
-	p := startPool(ctx, r, newDiscardLog[T](maxFailures))
+	p := startPool(ctx, r, newFailedItems[T](maxFailures))
 	defer p.cancelRun(nil)
 
 	inputErr := p.runProducer(produce)
@@ -345,16 +345,16 @@ type pool[T comparable] struct {
 	resume func()      // ends the pause for that sync
 }
 
-// startPool starts a run of r, which records its discards in discards unless
+// startPool starts a run of r, which records its discarded items in failed unless
 // that is nil. The caller must call wait and then cancelRun.
-func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discardLog[T]) *pool[T] {
+func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedItems[T]) *pool[T] {
 	p := &pool[T]{
 		config:     r.withDefaults(),
 		errTimeout: fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
 		paceSem:    make(chan struct{}, 1),
 	}
 	p.runCtx, p.cancelRun = context.WithCancelCause(ctx)
-	p.dispatcher = newDispatcher(p.runCtx, &p.config, discards)
+	p.dispatcher = newDispatcher(p.runCtx, &p.config, failed)
 
 	// Everything else outlives runCtx, because calls in flight may need it.
 	detached := context.WithoutCancel(ctx)
@@ -365,7 +365,7 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], discards *discar
 
 	p.resume = p.startInformers(backgroundCtx)
 	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
-	p.background.Go(func() { p.dispatcher.watchdog.run(backgroundCtx, p.log) })
+	p.background.Go(func() { p.dispatcher.watchSlowCalls(backgroundCtx, p.logSlowCall) })
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	for _, s := range p.dispatcher.slots {
 		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, slot: s}
@@ -409,8 +409,10 @@ func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 		remaining = p.config.Queue.Remaining()
 	}
 
+	// A queue that is still paused may be empty only because an informer has
+	// not filled it yet, so that is not a success either.
 	stopErr := p.abortErr
-	if stopErr == nil && (len(remaining) > 0 || end == endUnsynced) {
+	if stopErr == nil && (len(remaining) > 0 || end == endPaused) {
 		stopErr = cmp.Or(context.Cause(p.runCtx), ErrShutDown)
 	}
 	if errors.Is(inputErr, stopErr) {
@@ -418,8 +420,8 @@ func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 	}
 
 	e := &IncompleteError[T]{
-		Failed:    p.dispatcher.discards.takeAll(),
-		Omitted:   p.dispatcher.discards.omitted,
+		Failed:    p.dispatcher.failed.takeAll(),
+		Omitted:   p.dispatcher.failed.omitted,
 		Remaining: remaining,
 		Cause:     joinErrors(inputErr, stopErr),
 	}
@@ -471,6 +473,10 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
 	p.cancelCalls(mask(context.Cause(p.runCtx)))
+}
+
+func (p *pool[T]) logSlowCall(item T) {
+	p.log.log(slog.LevelWarn, "typedqueue: attempt is still running", "item", describe(item), "after", slowThreshold)
 }
 
 // startInformers runs the informers until ctx is done. It pauses the queue until

@@ -35,7 +35,8 @@ func (w *worker[T]) run() {
 			w.dispatcher.release(w.slot)
 			started = w.start()
 		} else {
-			started = w.dispatcher.advance(w.slot) // the same, with one lock
+			// With nothing to do in between, the steps can share one lock.
+			started = w.dispatcher.advance(w.slot)
 		}
 	}
 }
@@ -73,26 +74,25 @@ func (w *worker[T]) process(attempts []attempt[T]) {
 		defer cancel()
 	}
 
-	if panicErr := w.call(ctx, attempts); panicErr != nil {
+	err := w.call(ctx, attempts)
+	if err == nil {
+		return
+	}
+
+	// Inspecting err calls its methods, which panic if it is a nil pointer.
+	if panicErr := catchPanic(func() { w.setResults(ctx, attempts, err) }); panicErr != nil {
 		w.setResults(ctx, attempts, panicErr)
 	}
 }
 
-// call calls Process or ProcessBatch and records its error, if any. It returns
-// a *PanicError if either step panics, as the error's methods may.
-func (w *worker[T]) call(ctx context.Context, attempts []attempt[T]) (panicErr error) {
-	defer recoverTo(&panicErr)
+// call returns the result of Process or ProcessBatch, or a *PanicError.
+func (w *worker[T]) call(ctx context.Context, attempts []attempt[T]) (err error) {
+	defer recoverTo(&err)
 
-	var err error
 	if w.config.Process != nil {
-		err = w.config.Process(ctx, attempts[0].item)
-	} else {
-		err = w.config.ProcessBatch(ctx, itemsOf(attempts))
+		return w.config.Process(ctx, attempts[0].item)
 	}
-	if err != nil {
-		w.setResults(ctx, attempts, err)
-	}
-	return nil
+	return w.config.ProcessBatch(ctx, itemsOf(attempts))
 }
 
 // setResults sets the results for a call with context ctx that returned err.
@@ -135,7 +135,9 @@ func (w *worker[T]) classifyCall(err error, interrupted bool) result {
 	r := classify(err)
 	if interrupted && r.kind == resultFailure && !r.panicked {
 		r.kind = resultInterrupted
-		r.failedWhileStopping = !w.causedByCancellation(err)
+		if w.causedByCancellation(err) {
+			r.err = nil // not worth logging
+		}
 	}
 	return r
 }
