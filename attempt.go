@@ -21,12 +21,12 @@ type attempt[T comparable] struct {
 	// Set by the worker, unless the call returned nil. Items that fail in one
 	// call have the same endedAt and jitter, so with the default backoff they
 	// are also retried together.
-	result    result
-	batchWide bool // the item has no error of its own in an ItemErrors
-	stopping  bool // the run had been canceled when the call returned
-	suspects  int  // size of the batch, if it failed as a whole; see bisector
-	endedAt   instant
-	jitter    float64 // in [0, 1)
+	result          result
+	batchWide       bool // the item has no error of its own in an ItemErrors
+	stopping        bool // the run had been canceled when the call returned
+	failedBatchSize int  // zero unless the batch failed as a whole
+	endedAt         instant
+	jitter          float64 // in [0, 1)
 
 	// Set by the dispatcher when it settles the attempt.
 	decision decision
@@ -55,6 +55,7 @@ type result struct {
 	err           error
 	kind          resultKind
 	panicked      bool          // err contains a PanicError
+	unexpected    bool          // for resultInterrupted: err is more than the cancellation
 	hasItemErrors bool          // err contains an ItemErrors
 	requeue       bool          // err contains a RequeueAfter
 	requeueAfter  time.Duration // the shortest RequeueAfter, if requeue is set
@@ -236,7 +237,7 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 	case actionRestore:
 		q.markUnfinishedLocked(e, e.attemptPriority())
 	case actionRetry:
-		e.ensureExtra().lastSuspects = a.suspects
+		e.ensureExtra().lastFailedBatchSize = a.failedBatchSize
 		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
 		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
 	case actionDiscard:

@@ -101,7 +101,7 @@ func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
 		if due() {
 			return true
 		}
-		ctx, cancel := context.WithTimeout(d.ctx, q.ready.clock.timeLeft(d.config.BatchWait))
+		ctx, cancel := context.WithTimeout(d.dequeueCtx, q.ready.clock.timeLeft(d.config.BatchWait))
 		q.batchWaiters.waitUntil(ctx, &q.mu, due)
 		cancel()
 	}
@@ -150,8 +150,8 @@ type bisector[T comparable] struct {
 // observe records the result of one call, before it is settled.
 func (b *bisector[T]) observe(attempts []attempt[T]) {
 	first := &attempts[0]
-	failedAsWhole := first.suspects > 0
-	wasRetry := first.entry.lastSuspects() > 0
+	failedAsWhole := first.failedBatchSize > 0
+	wasRetry := first.entry.lastFailedBatchSize() > 0
 	switch {
 	case failedAsWhole:
 		b.successes = 0
@@ -163,7 +163,7 @@ func (b *bisector[T]) observe(attempts []attempt[T]) {
 // maxBatchSize returns the size of the largest batch that e may be part of.
 func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
 	switch {
-	case e.lastSuspects() == 0:
+	case e.lastFailedBatchSize() == 0:
 		return b.batchSize
 	case b.maxAttempts != noMaxAttempts && e.history().failures >= b.maxAttempts-1:
 		return 1 // this attempt is the last
@@ -171,7 +171,7 @@ func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
 		// An outage bisects every batch down to single items. To recover from
 		// that, batches regrow by one item for every two successful calls. That
 		// is too slow to disturb a real bisection, where every other call fails.
-		half := (e.lastSuspects() + 1) / 2
+		half := (e.lastFailedBatchSize() + 1) / 2
 		regrown := b.successes / 2
 		return max(half, regrown)
 	}
@@ -180,7 +180,7 @@ func (b *bisector[T]) maxBatchSize(e *entry[T]) int {
 // attemptLimit returns the limit on attempts that applies to a failure. An item
 // is not discarded while another may be to blame, unless retries are disabled.
 func (b *bisector[T]) attemptLimit(a *attempt[T]) int {
-	if a.suspects > 1 && b.maxAttempts > 1 {
+	if a.failedBatchSize > 1 && b.maxAttempts > 1 {
 		return noMaxAttempts
 	}
 	return b.maxAttempts

@@ -3,7 +3,6 @@ package typedqueue
 import (
 	"cmp"
 	"context"
-	"time"
 )
 
 // A dispatcher is the queue's side of one run: it hands batches to the workers,
@@ -14,26 +13,21 @@ type dispatcher[T comparable] struct {
 	queue  *RateLimitingQueue[T]
 	config *Runner[T]
 
-	// ctx is done when no more attempts may start, because the run is canceled
-	// or the queue has nothing more for it.
-	ctx  context.Context
-	stop context.CancelFunc
+	// dequeueCtx is done when no more attempts may start, because the run is
+	// canceled or the queue has nothing more for it.
+	dequeueCtx context.Context
+	stop       context.CancelFunc
 
 	// The queue's mutex guards the fields below.
-	slots     []*slot[T]      // one per worker
 	delivered bool            // an attempt has started
 	failed    *failedItems[T] // nil if the run does not return its discards
 	bisector  bisector[T]
-
-	sampleTimer     *time.Timer // see watchSlowCalls
-	sampleScheduled bool        // false while the workers are idle
 }
 
 // A slot is the dispatcher's record of one worker. The worker sets the results
 // of the attempts, and only reads the rest.
 type slot[T comparable] struct {
 	attempts []attempt[T] // the batch in flight
-	samples  int          // how often watchSlowCalls has seen that batch
 	waiter   waiter       // the worker's place among the queue's getters
 
 	// numSettled is how many of the attempts have been settled. It lets settling
@@ -49,12 +43,7 @@ func newDispatcher[T comparable](ctx context.Context, config *Runner[T], failed 
 		failed:   failed,
 		bisector: bisector[T]{batchSize: config.BatchSize, maxAttempts: config.MaxAttempts},
 	}
-	d.ctx, d.stop = context.WithCancel(ctx)
-	for range config.Workers {
-		d.slots = append(d.slots, new(slot[T]))
-	}
-	d.sampleTimer = time.NewTimer(sampleInterval)
-	d.sampleScheduled = true
+	d.dequeueCtx, d.stop = context.WithCancel(ctx)
 	return d
 }
 
@@ -95,7 +84,7 @@ func (d *dispatcher[T]) advance(s *slot[T]) bool {
 func (d *dispatcher[T]) tryStart(s *slot[T]) bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
-	return d.ctx.Err() == nil && d.tryStartLocked(s)
+	return d.dequeueCtx.Err() == nil && d.tryStartLocked(s)
 }
 
 // tryStartLocked corresponds to Get. It takes ready items until the batch is as
@@ -119,8 +108,6 @@ func (d *dispatcher[T]) tryStartLocked(s *slot[T]) bool {
 	}
 
 	d.delivered = true
-	s.samples = 0
-	d.scheduleSampleLocked()
 	return true
 }
 
@@ -163,7 +150,7 @@ func (d *dispatcher[T]) waitReadyLocked(s *slot[T]) bool {
 
 	// Unlike Get, keep waiting after a shutdown: another consumer may still
 	// release a dirty item, and stopWhenIdle would wait for it.
-	for d.ctx.Err() == nil {
+	for d.dequeueCtx.Err() == nil {
 		if q.canGetLocked() {
 			return true
 		}
@@ -172,10 +159,10 @@ func (d *dispatcher[T]) waitReadyLocked(s *slot[T]) bool {
 	return false
 }
 
-// wakeWorkersAtEnd interrupts waitReadyLocked once d.ctx is done. That is much
+// wakeWorkersAtEnd interrupts waitReadyLocked once d.dequeueCtx is done. That is much
 // cheaper than watching the context during each wait.
 func (d *dispatcher[T]) wakeWorkersAtEnd() {
-	<-d.ctx.Done()
+	<-d.dequeueCtx.Done()
 
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
@@ -189,9 +176,13 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.idleWaiters.waitUntil(d.ctx, &q.mu, func() bool {
-		// A sync may never come, so ShutDown ends the wait for it.
-		return q.finishedLocked() || (q.abandonedLocked() && !synced())
+	q.idleWaiters.waitUntil(d.dequeueCtx, &q.mu, func() bool {
+		workIsOver := q.idleLocked() || q.phase == phaseDrained
+
+		// An informer whose source is down keeps the queue paused indefinitely.
+		// The caller of a drain wants to wait for it, but that of ShutDown does not.
+		gaveUpOnSync := q.shutDownCalls > 0 && !synced()
+		return workIsOver || gaveUpOnSync
 	})
 
 	// The queue is still locked, so no worker can take an item that is added
@@ -228,53 +219,16 @@ func (d *dispatcher[T]) pausedSinceStartLocked() bool {
 	return d.queue.pauses > 0 && !d.delivered
 }
 
-// Slow calls are found by sampling the slots, which spares each call a clock
-// reading and a timer. A call that has been seen slowSamples times has certainly
-// taken longer than slowThreshold.
-const (
-	sampleInterval = 500 * time.Millisecond
-	slowSamples    = int(slowThreshold/sampleInterval) + 2
-)
-
-// watchSlowCalls calls onSlow with the first item of each call that exceeds
-// slowThreshold, until ctx is done.
-func (d *dispatcher[T]) watchSlowCalls(ctx context.Context, onSlow func(T)) {
-	for {
-		select {
-		case <-d.sampleTimer.C:
-			for _, item := range d.sample() {
-				onSlow(item)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// sample returns the first item of each batch that has just become slow.
-func (d *dispatcher[T]) sample() (slow []T) {
+// takeFailures returns [IncompleteError.Failed] and [IncompleteError.Omitted].
+func (d *dispatcher[T]) takeFailures() (failures []Failure[T], omitted int) {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
 
-	d.sampleScheduled = false
-	for _, s := range d.slots {
-		if len(s.attempts) == 0 || s.samples == slowSamples {
-			continue
-		}
-		s.samples++
-		if s.samples == slowSamples {
-			slow = append(slow, s.attempts[0].item)
-		}
-		d.scheduleSampleLocked()
+	for d.failed.byItem.Len() > 0 {
+		_, oldest, _ := d.failed.byItem.Pop()
+		failures = append(failures, oldest.failure)
 	}
-	return slow
-}
-
-func (d *dispatcher[T]) scheduleSampleLocked() {
-	if !d.sampleScheduled {
-		d.sampleScheduled = true
-		d.sampleTimer.Reset(sampleInterval)
-	}
+	return failures, d.failed.omitted
 }
 
 // failedItems collects [IncompleteError.Failed]: the items that were discarded
@@ -309,14 +263,4 @@ func (f *failedItems[T]) update(a *attempt[T]) {
 			f.omitted++
 		}
 	}
-}
-
-// takeAll removes and returns the last failure of each item, oldest first.
-func (f *failedItems[T]) takeAll() []Failure[T] {
-	var failures []Failure[T]
-	for f.byItem.Len() > 0 {
-		_, d, _ := f.byItem.Pop()
-		failures = append(failures, d.failure)
-	}
-	return failures
 }

@@ -22,8 +22,8 @@ type lifecycle struct {
 	shutDownCalls int
 
 	// These count the calls to startFinishingLocked that are in effect.
-	finishing  int // suspends RequeueAfter and BatchWait
-	noDebounce int // suspends Debounce
+	numFinishing    int // suspends RequeueAfter and BatchWait
+	numSkipDebounce int // suspends Debounce
 
 	idleWaiters     waitList // goroutines waiting for the queue to be idle
 	shutDownWaiters waitList // goroutines waiting for phaseOpen to end
@@ -185,18 +185,18 @@ const (
 // work. Until stopFinishingLocked, RequeueAfter is suspended, since it could
 // keep the queue busy forever, and batches do not wait to fill.
 func (q *Queue[T]) startFinishingLocked(policy debouncePolicy) {
-	q.finishing++
+	q.numFinishing++
 	q.batchWaiters.broadcast()
 	if policy == skipDebounce {
-		q.noDebounce++
+		q.numSkipDebounce++
 		q.endDebouncesLocked()
 	}
 }
 
 func (q *Queue[T]) stopFinishingLocked(policy debouncePolicy) {
-	q.finishing--
+	q.numFinishing--
 	if policy == skipDebounce {
-		q.noDebounce--
+		q.numSkipDebounce--
 	}
 	if q.initialized {
 		q.timer.fireBy(q.nextRequeueLocked())
@@ -246,22 +246,11 @@ func (q *Queue[T]) idleLocked() bool {
 	return q.ready.len == 0 && q.numDelayed == 0 && q.pauses == 0
 }
 
-// finishedLocked reports whether workers have nothing left to wait for.
-func (q *Queue[T]) finishedLocked() bool {
-	return q.idleLocked() || q.phase == phaseDrained
-}
-
-// abandonedLocked reports whether ShutDown itself has been called. Its caller,
-// unlike that of a drain, is not waiting for the work.
-func (q *Queue[T]) abandonedLocked() bool {
-	return q.shutDownCalls > 0
-}
-
 // expectsInputLocked reports whether it is worth waiting for more items. It is
 // not if the work is ending, or if producers cannot add until a worker starts.
 func (q *Queue[T]) expectsInputLocked() bool {
 	producersBlocked := q.fullLocked() && q.processing.len == 0
-	return q.phase == phaseOpen && q.finishing == 0 && !producersBlocked
+	return q.phase == phaseOpen && q.numFinishing == 0 && !producersBlocked
 }
 
 // wakeAfterProgressLocked wakes the goroutines that the end of an attempt or

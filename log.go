@@ -177,7 +177,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case a.decision.action == actionPostpone && isPowerOfTwo(a.decision.streak):
 		return slog.LevelWarn, "typedqueue: attempt postponed", true
-	case a.decision.action == actionRestore && a.result.err != nil:
+	case a.decision.action == actionRestore && a.result.unexpected:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
 	return 0, "", false
@@ -232,6 +232,63 @@ func (line logLine[T]) args() []any {
 		args = append(args, "retryIn", a.retryIn)
 	}
 	return args
+}
+
+// A watchdog logs each call of one worker that takes longer than slowThreshold.
+// It samples the call in flight, which spares each call a clock reading and a
+// timer.
+type watchdog[T comparable] struct {
+	log *runLog
+
+	mu     sync.Mutex  // guards the fields below; held while logging
+	timer  *time.Timer // calls sample; nil once it has found the worker idle
+	inCall bool
+	item   T
+	minAge time.Duration // of the call, by the time of the next sample
+}
+
+// sampleInterval is how often a watchdog looks at its worker. It notices a slow
+// call up to two intervals late, and never early.
+const sampleInterval = 500 * time.Millisecond
+
+// begin marks the start of a call for item.
+func (w *watchdog[T]) begin(item T) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.inCall = true
+	w.item = item
+	w.minAge = 0
+	if w.timer == nil {
+		w.timer = time.AfterFunc(sampleInterval, w.sample)
+	}
+}
+
+// end marks the end of the call. Nothing is logged until the next begin.
+func (w *watchdog[T]) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	var zero T
+	w.inCall = false
+	w.item = zero
+}
+
+func (w *watchdog[T]) sample() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	switch {
+	case !w.inCall:
+		w.timer = nil
+	case w.minAge > slowThreshold:
+		w.timer = nil
+		w.log.log(slog.LevelWarn, "typedqueue: attempt is still running",
+			"item", describe(w.item), "after", slowThreshold)
+	default:
+		w.minAge += sampleInterval
+		w.timer.Reset(sampleInterval)
+	}
 }
 
 // describe returns a stand-in for item that is safe to format at any time.

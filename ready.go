@@ -25,6 +25,8 @@ type readyQueue[T comparable] struct {
 	// back, which results in round-robin order.
 	rotation priorityQueue[*group[T]]
 
+	// clock measures how long there has been something to pop, for BatchWait.
+	// It has no influence on the order.
 	clock batchClock
 }
 
@@ -183,7 +185,8 @@ const starvationInterval = 16
 // element count as younger. A group of slow items is usually the oldest, so
 // without it the rule against starvation would give that group one worker after
 // another. A larger value shares workers more evenly, but makes a group with a
-// hung attempt wait longer.
+// hung attempt wait longer. A delivery takes two pushes, at Get and at Done, so
+// such a group is served about once in 400 deliveries.
 const loadHandicap = 800
 
 // A level holds the elements of one priority and load.
@@ -277,7 +280,8 @@ func (p *priorityQueue[E]) top() *level[E] {
 	return &p.levels[len(p.levels)-1]
 }
 
-// oldest returns the element with the lowest seq. The queue must not be empty.
+// oldest returns the element that arrived first, allowing for loadHandicap.
+// The queue must not be empty.
 func (p *priorityQueue[E]) oldest() E {
 	oldest := p.top().elements.front
 	for _, l := range p.levels {

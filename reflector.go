@@ -180,7 +180,7 @@ func (r *reflector[K, V]) warnOfSlowList(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if !sleep(ctx, slowThreshold+time.Nanosecond) {
+		if !sleep(ctx, slowThreshold+time.Nanosecond) { // strictly longer
 			return
 		}
 		r.mu.Lock()

@@ -170,7 +170,7 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 	defer p.cancelRun(nil)
 
 	p.config.Queue.waitShutDown(p.runCtx)
-	p.wait()
+	p.waitAndStop()
 	return mask(context.Cause(p.runCtx))
 }
 
@@ -191,7 +191,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	p := startPool(ctx, r, newFailedItems[T](math.MaxInt))
 	defer p.cancelRun(nil)
 
-	end := p.wait()
+	end := p.waitAndStop()
 	return p.incompleteError(end, nil)
 }
 
@@ -228,7 +228,7 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
 		defer stopFinishing()
 	}
-	end := p.wait()
+	end := p.waitAndStop()
 	return p.incompleteError(end, inputErr)
 }
 
@@ -306,6 +306,12 @@ func (r *Runner[T]) withDefaults() Runner[T] {
 	return config
 }
 
+// A run has three parts, which are best read in this order:
+//
+//	worker      takes each item through an attempt         worker.go
+//	dispatcher  does the steps that need the queue's lock  dispatcher.go
+//	pool        starts and stops everything                below
+
 // A pool starts and stops the goroutines of one run: its informers and its
 // workers. A run ends in one of three ways:
 //
@@ -346,7 +352,7 @@ type pool[T comparable] struct {
 }
 
 // startPool starts a run of r, which records its discarded items in failed unless
-// that is nil. The caller must call wait and then cancelRun.
+// that is nil. The caller must call waitAndStop and then cancelRun.
 func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedItems[T]) *pool[T] {
 	p := &pool[T]{
 		config:     r.withDefaults(),
@@ -365,18 +371,17 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedIt
 
 	p.resume = p.startInformers(backgroundCtx)
 	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
-	p.background.Go(func() { p.dispatcher.watchSlowCalls(backgroundCtx, p.logSlowCall) })
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
-	for _, s := range p.dispatcher.slots {
-		w := &worker[T]{pool: p, config: &p.config, dispatcher: p.dispatcher, slot: s}
+	for range p.config.Workers {
+		w := newWorker(p)
 		p.workers.Go(func() { runWithGoexitCleanup(w.run, w.handleGoexit) })
 	}
 	return p
 }
 
-// wait blocks until the work is over or the run is canceled. It then stops the
-// workers and, after them, the informers.
-func (p *pool[T]) wait() runEnd {
+// waitAndStop blocks until the work is over or the run is canceled. It then
+// stops the workers and, after them, the informers.
+func (p *pool[T]) waitAndStop() runEnd {
 	end := p.dispatcher.stopWhenIdle(p.synced.Load)
 	p.workers.Wait()
 
@@ -419,12 +424,8 @@ func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 		stopErr = nil // say it only once
 	}
 
-	e := &IncompleteError[T]{
-		Failed:    p.dispatcher.failed.takeAll(),
-		Omitted:   p.dispatcher.failed.omitted,
-		Remaining: remaining,
-		Cause:     joinErrors(inputErr, stopErr),
-	}
+	e := &IncompleteError[T]{Remaining: remaining, Cause: joinErrors(inputErr, stopErr)}
+	e.Failed, e.Omitted = p.dispatcher.takeFailures()
 	if len(e.Failed) == 0 && e.Omitted == 0 && e.Cause == nil {
 		return nil
 	}
@@ -473,10 +474,6 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 	// Calls often return the cause of their context. If that is Terminal, for
 	// example because an informer failed, it must not discard their items.
 	p.cancelCalls(mask(context.Cause(p.runCtx)))
-}
-
-func (p *pool[T]) logSlowCall(item T) {
-	p.log.log(slog.LevelWarn, "typedqueue: attempt is still running", "item", describe(item), "after", slowThreshold)
 }
 
 // startInformers runs the informers until ctx is done. It pauses the queue until

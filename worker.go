@@ -14,6 +14,17 @@ type worker[T comparable] struct {
 	config     *Runner[T]
 	dispatcher *dispatcher[T]
 	slot       *slot[T]
+	watchdog   *watchdog[T]
+}
+
+func newWorker[T comparable](p *pool[T]) *worker[T] {
+	return &worker[T]{
+		pool:       p,
+		config:     &p.config,
+		dispatcher: p.dispatcher,
+		slot:       new(slot[T]),
+		watchdog:   &watchdog[T]{log: p.log},
+	}
 }
 
 // run processes items until the run ends. Its steps are those of a hand-written
@@ -74,7 +85,9 @@ func (w *worker[T]) process(attempts []attempt[T]) {
 		defer cancel()
 	}
 
+	w.watchdog.begin(attempts[0].item)
 	err := w.call(ctx, attempts)
+	w.watchdog.end()
 	if err == nil {
 		return
 	}
@@ -117,7 +130,7 @@ func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err e
 		a.endedAt = endedAt
 		a.jitter = jitter
 		if batchResult.kind == resultFailure {
-			a.suspects = len(attempts)
+			a.failedBatchSize = len(attempts)
 		}
 
 		if itemErr := itemErrs[a.item]; itemErr != nil {
@@ -135,9 +148,7 @@ func (w *worker[T]) classifyCall(err error, interrupted bool) result {
 	r := classify(err)
 	if interrupted && r.kind == resultFailure && !r.panicked {
 		r.kind = resultInterrupted
-		if w.causedByCancellation(err) {
-			r.err = nil // not worth logging
-		}
+		r.unexpected = !w.causedByCancellation(err)
 	}
 	return r
 }
@@ -204,6 +215,7 @@ func (w *worker[T]) report() {
 // handleGoexit aborts the run after a callback has called runtime.Goexit, and
 // returns the worker's unsettled items to the queue.
 func (w *worker[T]) handleGoexit() {
+	w.watchdog.end()
 	w.pool.abort(errGoexit)
 	defer w.dispatcher.release(w.slot)
 
@@ -260,7 +272,7 @@ func (w *worker[T]) waitToken() bool {
 		if delay <= 0 {
 			return true
 		}
-		if !sleep(w.dispatcher.ctx, min(delay, limitCheckInterval)) {
+		if !sleep(w.dispatcher.dequeueCtx, min(delay, limitCheckInterval)) {
 			token.Cancel()
 			return false
 		}

@@ -44,10 +44,7 @@ func backfill(ctx context.Context, ids iter.Seq2[int, error], migrate migrateFun
 		Workers:     8,
 		Timeout:     time.Minute,
 		GracePeriod: 10 * time.Second,
-
-		// This outlasts an outage of 7 minutes even for the last row. Before
-		// that, the breaker's probes are spread over the whole queue.
-		MaxAttempts: 20,
+		MaxAttempts: 20, // outlasts an outage of 7 minutes, even without the breaker
 	}
 	return r.RunWhile(ctx, func(ctx context.Context) error {
 		for id, err := range ids {
