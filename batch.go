@@ -3,7 +3,6 @@ package typedqueue
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
 )
 
@@ -65,21 +64,6 @@ func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, 
 	return true, rest
 }
 
-// logStrayErrors logs the errors for items that are not in the batch. They
-// suggest that the items they were meant for are being counted as successes.
-func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErrors[T]) {
-	if len(errs) == 0 {
-		return
-	}
-	items := SetOf(itemsOf(attempts)...)
-	for item, err := range errs {
-		if err != nil && !items.Contains(item) {
-			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
-				"item", describe(item), "err", err)
-		}
-	}
-}
-
 // waitBatch blocks until an item is ready and BatchWait allows a batch to
 // start. It reports false if the run is over.
 func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
@@ -96,7 +80,7 @@ func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
 		return full || overdue || !q.expectsInputLocked()
 	}
 
-	for d.waitReadyLocked(s) {
+	for d.waitForWorkLocked(s) {
 		q.wakeGetterLocked() // we take no item yet, so pass the signal on
 		if due() {
 			return true

@@ -52,7 +52,7 @@ func newDispatcher[T comparable](ctx context.Context, config *Runner[T], failed 
 func (d *dispatcher[T]) start(s *slot[T]) bool {
 	d.queue.mu.Lock()
 	defer d.queue.mu.Unlock()
-	return d.waitReadyLocked(s) && d.tryStartLocked(s)
+	return d.waitForWorkLocked(s) && d.tryStartLocked(s)
 }
 
 // settle records the results of s in the queue, but leaves its items processing.
@@ -77,7 +77,7 @@ func (d *dispatcher[T]) advance(s *slot[T]) bool {
 
 	d.settleLocked(s)
 	d.releaseLocked(s)
-	return d.waitReadyLocked(s) && d.tryStartLocked(s)
+	return d.waitForWorkLocked(s) && d.tryStartLocked(s)
 }
 
 // tryStart is like start but reports false instead of blocking.
@@ -143,9 +143,9 @@ func (d *dispatcher[T]) releaseLocked(s *slot[T]) {
 	s.numSettled = 0
 }
 
-// waitReadyLocked blocks until an item is ready, releasing the mutex while it
+// waitForWorkLocked blocks until an item is ready, releasing the mutex while it
 // waits. It reports false if the run is over.
-func (d *dispatcher[T]) waitReadyLocked(s *slot[T]) bool {
+func (d *dispatcher[T]) waitForWorkLocked(s *slot[T]) bool {
 	q := d.queue
 
 	// Unlike Get, keep waiting after a shutdown: another consumer may still
@@ -159,7 +159,7 @@ func (d *dispatcher[T]) waitReadyLocked(s *slot[T]) bool {
 	return false
 }
 
-// wakeWorkersAtEnd interrupts waitReadyLocked once d.dequeueCtx is done. That is much
+// wakeWorkersAtEnd interrupts waitForWorkLocked once d.dequeueCtx is done. That is much
 // cheaper than watching the context during each wait.
 func (d *dispatcher[T]) wakeWorkersAtEnd() {
 	<-d.dequeueCtx.Done()
@@ -180,7 +180,7 @@ func (d *dispatcher[T]) stopWhenIdle(synced func() bool) runEnd {
 		workIsOver := q.idleLocked() || q.phase == phaseDrained
 
 		// An informer whose source is down keeps the queue paused indefinitely.
-		// The caller of a drain wants to wait for it, but that of ShutDown does not.
+		// That must not keep the run alive after an explicit ShutDown.
 		gaveUpOnSync := q.shutDownCalls > 0 && !synced()
 		return workIsOver || gaveUpOnSync
 	})

@@ -122,7 +122,7 @@ func (e *IncompleteError[T]) Error() string {
 	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed)+e.Omitted, len(e.Remaining))
 	if len(e.Failed) > 0 {
 		first := e.Failed[0]
-		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describe(first.Item)), summarize(first.Err))
+		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describeShared(first.Item)), summarize(first.Err))
 	}
 	if e.Cause != nil {
 		msg += ": " + e.Cause.Error()

@@ -234,6 +234,21 @@ func (line logLine[T]) args() []any {
 	return args
 }
 
+// logStrayErrors logs the errors for items that are not in the batch. They
+// suggest that the items they were meant for are being counted as successes.
+func logStrayErrors[T comparable](l *runLog, attempts []attempt[T], errs ItemErrors[T]) {
+	if len(errs) == 0 {
+		return
+	}
+	items := SetOf(itemsOf(attempts)...)
+	for item, err := range errs {
+		if err != nil && !items.Contains(item) {
+			l.log(slog.LevelError, "typedqueue: error for an item that is not in the batch",
+				"item", describeShared(item), "err", err)
+		}
+	}
+}
+
 // A watchdog logs each call of one worker that takes longer than slowThreshold.
 // It samples the call in flight, which spares each call a clock reading and a
 // timer.
@@ -284,30 +299,30 @@ func (w *watchdog[T]) sample() {
 	case w.minAge > slowThreshold:
 		w.timer = nil
 		w.log.log(slog.LevelWarn, "typedqueue: attempt is still running",
-			"item", describe(w.item), "after", slowThreshold)
+			"item", describeShared(w.item), "after", slowThreshold)
 	default:
 		w.minAge += sampleInterval
 		w.timer.Reset(sampleInterval)
 	}
 }
 
-// describe returns a stand-in for item that is safe to format at any time.
+// describeShared returns a stand-in for an item that another worker may hold.
 // Formatting item itself could follow a pointer to a map that a worker is
 // writing, which would crash the process.
-func describe(item any) any {
+func describeShared(item any) any {
 	if v := reflect.ValueOf(item); hasPointers(v) {
 		return formatShallow(v)
 	}
 	return item
 }
 
-// describeHeld is like describe for an item that the calling worker holds, and
-// whose methods it may therefore call.
+// describeHeld is like describeShared for an item that the calling worker holds,
+// and whose methods it may therefore call.
 func describeHeld(item any) any {
 	if formatsItself(reflect.TypeOf(item)) {
 		return formatValue(slog.AnyValue(item))
 	}
-	return describe(item)
+	return describeShared(item)
 }
 
 func formatsItself(t reflect.Type) bool {

@@ -388,8 +388,8 @@ func TestOnlyTheWorkerThatHoldsAnItemCallsItsMethods(t *testing.T) {
 
 func TestImmutableItemsAreDescribedInFull(t *testing.T) {
 	for _, item := range []any{nil, a1, [1]any{"a"}, (*int)(nil), time.Now(), netip.IPv6Loopback()} {
-		if got := describe(item); got != item {
-			t.Errorf("describe(%v) = %v, want the item itself", item, got)
+		if got := describeShared(item); got != item {
+			t.Errorf("describeShared(%v) = %v, want the item itself", item, got)
 		}
 	}
 }

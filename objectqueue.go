@@ -37,8 +37,8 @@ type objectQueue[K comparable, P any] struct {
 	idleWaiters waitList // goroutines waiting for entries to be empty
 	initial     initialList
 
-	// stats stores only the counters and Failing. The Stats method fills in
-	// the other fields.
+	// stats stores only the counters and the failure gauges. The Stats method
+	// fills in the other fields.
 	stats Stats
 }
 

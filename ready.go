@@ -155,6 +155,22 @@ func (r *readyQueue[T]) updateGroup(g *group[T]) {
 	}
 }
 
+// levels yields the non-empty levels of all groups, in no order.
+func (r *readyQueue[T]) levels(yield func(level[*entry[T]]) bool) {
+	for _, l := range r.ungrouped.levels {
+		if l.elements.len > 0 && !yield(l) {
+			return
+		}
+	}
+	for g := range r.groups.values() {
+		for _, l := range g.ready.levels {
+			if l.elements.len > 0 && !yield(l) {
+				return
+			}
+		}
+	}
+}
+
 // A priorityQueue orders elements by highest priority, then by lowest load, and
 // then first in, first out. To prevent starvation, one pop in every
 // starvationInterval returns the oldest element instead.

@@ -167,11 +167,9 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 	r.checkConfig()
 
 	p := startPool(ctx, r, nil)
-	defer p.cancelRun(nil)
-
 	p.config.Queue.waitShutDown(p.runCtx)
-	p.waitAndStop()
-	return mask(context.Cause(p.runCtx))
+	_, cause := p.waitAndStop()
+	return mask(cause)
 }
 
 // RunUntilIdle is like Run but also returns once the queue is idle, as defined
@@ -189,10 +187,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 	stopFinishing := r.Queue.startFinishing(awaitDebounce)
 	defer stopFinishing()
 	p := startPool(ctx, r, newFailedItems[T](math.MaxInt))
-	defer p.cancelRun(nil)
-
-	end := p.waitAndStop()
-	return p.incompleteError(end, nil)
+	return p.finish(nil)
 }
 
 // RunWhile calls produce in a new goroutine and processes items until it
@@ -221,15 +216,12 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 
 	const maxFailures = 10_000
 	p := startPool(ctx, r, newFailedItems[T](maxFailures))
-	defer p.cancelRun(nil)
-
 	inputErr := p.runProducer(produce)
 	if p.runCtx.Err() == nil {
 		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
 		defer stopFinishing()
 	}
-	end := p.waitAndStop()
-	return p.incompleteError(end, inputErr)
+	return p.finish(inputErr)
 }
 
 // A Runnable is a background task that a [Runner] depends on. [Informer]
@@ -352,7 +344,7 @@ type pool[T comparable] struct {
 }
 
 // startPool starts a run of r, which records its discarded items in failed unless
-// that is nil. The caller must call waitAndStop and then cancelRun.
+// that is nil. The caller must call waitAndStop.
 func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedItems[T]) *pool[T] {
 	p := &pool[T]{
 		config:     r.withDefaults(),
@@ -380,9 +372,12 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedIt
 }
 
 // waitAndStop blocks until the work is over or the run is canceled. It then
-// stops the workers and, after them, the informers.
-func (p *pool[T]) waitAndStop() runEnd {
-	end := p.dispatcher.stopWhenIdle(p.synced.Load)
+// stops the workers and, after them, the informers. cause is why the run was
+// canceled or aborted, if it was.
+func (p *pool[T]) waitAndStop() (end runEnd, cause error) {
+	defer p.cancelRun(nil)
+
+	end = p.dispatcher.stopWhenIdle(p.synced.Load)
 	p.workers.Wait()
 
 	p.stopBackground()
@@ -394,20 +389,14 @@ func (p *pool[T]) waitAndStop() runEnd {
 		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
 	}
 	p.log.flush()
-	return end
+	return end, context.Cause(p.runCtx)
 }
 
-// abort ends the run because of err. Only the first call has an effect.
-func (p *pool[T]) abort(err error) {
-	p.abortOnce.Do(func() {
-		p.abortErr = err
-		p.cancelRun(err)
-	})
-}
+// finish calls waitAndStop and returns the result of RunUntilIdle or RunWhile.
+// inputErr is why the input was cut short, if it was.
+func (p *pool[T]) finish(inputErr error) error {
+	end, cause := p.waitAndStop()
 
-// incompleteError returns the result of RunUntilIdle or RunWhile. inputErr is
-// why the input was cut short, if it was.
-func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 	// Items that were added after the queue became idle belong to the next run.
 	var remaining []T
 	if end != endIdle {
@@ -418,7 +407,7 @@ func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 	// not filled it yet, so that is not a success either.
 	stopErr := p.abortErr
 	if stopErr == nil && (len(remaining) > 0 || end == endPaused) {
-		stopErr = cmp.Or(context.Cause(p.runCtx), ErrShutDown)
+		stopErr = cmp.Or(cause, ErrShutDown)
 	}
 	if errors.Is(inputErr, stopErr) {
 		stopErr = nil // say it only once
@@ -430,6 +419,14 @@ func (p *pool[T]) incompleteError(end runEnd, inputErr error) error {
 		return nil
 	}
 	return e
+}
+
+// abort ends the run because of err. Only the first call has an effect.
+func (p *pool[T]) abort(err error) {
+	p.abortOnce.Do(func() {
+		p.abortErr = err
+		p.cancelRun(err)
+	})
 }
 
 // runProducer calls produce, and returns an error unless it ran to completion.
