@@ -42,7 +42,7 @@ func newWorkspace() (workspace, error) {
 	if err := writeMutatedCopy(ws.path("typedqueue")); err != nil {
 		return workspace{}, err
 	}
-	return ws, ws.writeModfile(filepath.Join(cacheDir, "typedqueue-tryout"))
+	return ws, ws.writeModfile(ws.path("modules"))
 }
 
 // writeModfile writes a variant of this module's go.mod that uses the copy of
