@@ -75,11 +75,23 @@ func TestCommitFailsAfterObjectChanges(t *testing.T) {
 	c.waitReconciled()
 }
 
+// A quietLease renews leases but never reports that one is gone, so that a
+// replica cannot learn of a revocation from a renewal that happens to follow it.
+type quietLease struct{ clientv3.Lease }
+
+func (l quietLease) KeepAlive(ctx context.Context, id clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
+	_, err := l.Lease.KeepAlive(ctx, id)
+	responses := make(chan *clientv3.LeaseKeepAliveResponse)
+	context.AfterFunc(ctx, func() { close(responses) })
+	return responses, err
+}
+
 func TestCommitFailsAfterLeaseIsLost(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	c.putObjects(1, "x")
 	client := c.newClient()
+	client.Lease = quietLease{client.Lease}
 	resume := delayWatch(client, prefixes.Members)
 	reconcile, nextTask := manualTasks(t)
 	r := newReplica(t, client, "a")
