@@ -485,8 +485,10 @@ func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
 	resume = p.config.Queue.Pause()
 	for _, informer := range p.config.Informers {
 		if inf, ok := informer.(restartable); ok {
-			inf.prepareRun()
+			inf.prepareRun() // before any starts, since one may wait for another
 		}
+	}
+	for _, informer := range p.config.Informers {
 		p.goSupervised(func() error { return runInformer(ctx, informer) })
 	}
 	p.goSupervised(func() error {

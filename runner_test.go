@@ -1117,6 +1117,11 @@ func TestInformerFailureEndsRun(t *testing.T) {
 // A lateInformer starts late, so that WaitSynced is sure to come before Run.
 type lateInformer struct{ *Informer[string, string] }
 
+func (inf lateInformer) prepareRun() {
+	time.Sleep(time.Second)
+	inf.Informer.prepareRun()
+}
+
 func (inf lateInformer) Run(ctx context.Context) error {
 	time.Sleep(time.Second)
 	return inf.Informer.Run(ctx)
@@ -1132,7 +1137,13 @@ func TestRunnerCanRunAgainAfterItsInformerFailed(t *testing.T) {
 		r := newTestRunner[string]()
 		r.Process = backend.call
 		inf.Feed(r.Queue)
-		r.Informers = []Runnable{lateInformer{inf}}
+		dependent := fakeRunnable{run: func(ctx context.Context) error {
+			if err := inf.WaitSynced(ctx); err != nil {
+				return err
+			}
+			return blockUntilDone(ctx)
+		}}
+		r.Informers = []Runnable{dependent, lateInformer{inf}}
 		checkErrorIs(t, "first Run()", r.Run(t.Context()), errTest)
 
 		listErr = nil
