@@ -1,24 +1,19 @@
 package typedqueue
 
-import (
-	"reflect"
-	"slices"
-	"time"
-)
+import "time"
 
-// This file defines what an attempt's error does to its item, in three steps:
-// classify turns the error into a result, decide combines that with the item's
-// history to choose an action, and applyLocked carries the action out. The first
-// two are pure functions, which the FIFOs use too.
+// This file defines what the result of an attempt does to its item: decide
+// chooses an action from that result and the item's history, and applyLocked
+// carries the action out. decide is a pure function, which the FIFOs use too.
 
 // An attempt is one delivery of an item to a Runner's worker.
 type attempt[T comparable] struct {
-	// Set by the dispatcher at the start.
+	// Set when the item is dequeued.
 	item   T
 	entry  *entry[T]     // guarded by the queue's mutex
 	waited time.Duration // for Queue.OnGet
 
-	// Set by the worker, unless the call returned nil. Items that fail in one
+	// Set after the call, unless it returned nil. Items that fail in one
 	// call have the same endedAt and jitter, so with the default backoff they
 	// are also retried together.
 	result          result
@@ -28,7 +23,8 @@ type attempt[T comparable] struct {
 	endedAt         instant
 	jitter          float64 // in [0, 1)
 
-	// Set by the dispatcher when it settles the attempt.
+	// Set when the result is recorded in the queue.
+	recorded bool
 	decision decision
 	retryIn  time.Duration // for Failure.RetryIn
 	worked   time.Duration // for Queue.OnDone
@@ -39,7 +35,12 @@ func (a *attempt[T]) succeeded() bool {
 	return a.result.kind == resultSuccess
 }
 
-// failure describes a settled attempt that has failed.
+// failed reports whether the queue has counted the attempt as a failure.
+func (a *attempt[T]) failed() bool {
+	return a.decision.action == actionRetry || a.decision.action == actionDiscard
+}
+
+// failure describes an attempt that has failed.
 func (a *attempt[T]) failure() Failure[T] {
 	return Failure[T]{
 		Item:      a.item,
@@ -50,109 +51,14 @@ func (a *attempt[T]) failure() Failure[T] {
 	}
 }
 
-// A result is a classified error. The zero value is a plain success.
-type result struct {
-	err           error
-	kind          resultKind
-	panicked      bool          // err contains a PanicError
-	unexpected    bool          // for resultInterrupted: err is more than the cancellation
-	hasItemErrors bool          // err contains an ItemErrors
-	requeue       bool          // err contains a RequeueAfter
-	requeueAfter  time.Duration // the shortest RequeueAfter, if requeue is set
-	retryAfter    time.Duration // the longest RetryAfter, or zero
-}
-
-// A resultKind is the way an attempt ended. The constants are in order of
-// precedence: among joined errors, the greatest kind wins.
-type resultKind uint8
-
-const (
-	resultSuccess     resultKind = iota // nil or RequeueAfter
-	resultPostponed                     // RetryAfter
-	resultInterrupted                   // cut short because a Runner is stopping
-	resultFailure                       // an ordinary error or a panic
-	resultTerminal                      // Terminal
-)
-
-// defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
-// missing Retry-After header does not cause a busy loop.
-const defaultRetryAfter = time.Second
-
-// classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
-// err. It walks the error tree itself, because errors.As would look beneath the
-// outermost marker and would depend on the order of a join. It may panic if err
-// is a nil pointer.
-func classify(err error) result {
-	r := result{kind: resultFailure}
-	switch err := err.(type) {
-	case nil:
-		r.kind = resultSuccess
-	case *TerminalError:
-		r.kind = resultTerminal
-	case *RetryAfterError:
-		r = result{kind: resultPostponed, retryAfter: err.Delay}
-		if err.Delay <= 0 {
-			r.retryAfter = defaultRetryAfter
-		}
-	case *RequeueAfterError:
-		r = result{kind: resultSuccess, requeue: true, requeueAfter: err.Delay}
-	case *PanicError:
-		r.panicked = true
-	case anyItemErrors:
-		r.hasItemErrors = true
-
-		// An empty ItemErrors is a success. A struct that embeds one matches
-		// this case too, but is an error in its own right.
-		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
-			r.kind = resultSuccess
-		}
-	default:
-		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
-			r = classify(wrapped[0])
-			for _, other := range wrapped[1:] {
-				r = r.join(classify(other))
-			}
-		}
+// recordAttemptLocked acts on the result of a, whose item stays processing.
+func (q *RateLimitingQueue[T]) recordAttemptLocked(a *attempt[T], maxAttempts int) {
+	if a.succeeded() {
+		q.succeedLocked(a)
+		return
 	}
-	r.err = err
-	return r
-}
-
-// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
-// join. It returns nil if err has a meaning of its own, which hides theirs.
-func unwrapPlain(err error) []error {
-	var wrapped []error
-	switch err := err.(type) {
-	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
-		return nil
-	case interface{ Unwrap() error }:
-		wrapped = []error{err.Unwrap()}
-	case interface{ Unwrap() []error }:
-		wrapped = slices.Clone(err.Unwrap())
-	}
-	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
-}
-
-// join combines two results that apply to the same attempt. It keeps r.err.
-func (r result) join(other result) result {
-	r.kind = max(r.kind, other.kind)
-	r.panicked = r.panicked || other.panicked
-	r.hasItemErrors = r.hasItemErrors || other.hasItemErrors
-	r.retryAfter = max(r.retryAfter, other.retryAfter)
-	if other.requeue && (!r.requeue || other.requeueAfter < r.requeueAfter) {
-		r.requeue = true
-		r.requeueAfter = other.requeueAfter
-	}
-	return r
-}
-
-// maskedErr returns r.err in a form that another queue treats as an
-// ordinary failure. An error that already is one is returned unchanged.
-func (r result) maskedErr() error {
-	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.hasItemErrors {
-		return &maskedError{r.err}
-	}
-	return r.err
+	a.decision = decide(&a.result, a.entry.history(), maxAttempts)
+	a.retryIn = q.applyLocked(a)
 }
 
 // noMaxAttempts is the value of maxAttempts that means no limit.

@@ -64,32 +64,47 @@ func extractItemErrors[T comparable](dst ItemErrors[T], err error) (found bool, 
 	return true, rest
 }
 
-// waitBatch blocks until an item is ready and BatchWait allows a batch to
-// start. It reports false if the run is over.
-func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
-	q := d.queue
+// itemsOf returns the items of attempts in a new slice.
+func itemsOf[T comparable](attempts []attempt[T]) []T {
+	items := make([]T, len(attempts))
+	for i := range items {
+		items[i] = attempts[i].item
+	}
+	return items
+}
+
+// batchDueLocked reports whether a batch of up to size items should start now,
+// rather than wait for more.
+func (q *Queue[T]) batchDueLocked(size int, wait time.Duration) bool {
+	full := q.ready.len >= size
+	overdue := q.ready.clock.timeLeft(wait) == 0
+	return full || overdue || !q.expectsInputLocked()
+}
+
+// waitBatchLocked blocks until the batch is due or ctx is done, releasing q.mu
+// while it waits. It may return early.
+func (q *Queue[T]) waitBatchLocked(ctx context.Context, size int, wait time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, q.ready.clock.timeLeft(wait))
+	defer cancel()
+	q.batchWaiters.waitUntil(ctx, &q.mu, func() bool { return q.batchDueLocked(size, wait) })
+}
+
+// expectsInputLocked reports whether it is worth waiting for more items. It is
+// not if the work is ending, or if producers cannot add until a worker starts.
+func (q *Queue[T]) expectsInputLocked() bool {
+	producersBlocked := q.fullLocked() && q.processing.len == 0
+	return q.phase == phaseOpen && q.numFinishing == 0 && !producersBlocked
+}
+
+// enableBatchClock must be called before a batch is waited for.
+func (q *Queue[T]) enableBatchClock() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if d.config.BatchWait > 0 {
-		q.ready.clock.enable()
+	if clock := &q.ready.clock; !clock.enabled {
+		clock.enabled = true
+		clock.restart()
 	}
-	due := func() bool {
-		full := q.ready.len >= d.config.BatchSize
-		overdue := q.ready.clock.timeLeft(d.config.BatchWait) == 0
-		return full || overdue || !q.expectsInputLocked()
-	}
-
-	for d.waitForWorkLocked(s) {
-		q.wakeGetterLocked() // we take no item yet, so pass the signal on
-		if due() {
-			return true
-		}
-		ctx, cancel := context.WithTimeout(d.dequeueCtx, q.ready.clock.timeLeft(d.config.BatchWait))
-		q.batchWaiters.waitUntil(ctx, &q.mu, due)
-		cancel()
-	}
-	return false
 }
 
 // A batchClock measures how long a queue has had something to deliver, which is
@@ -98,13 +113,6 @@ func (d *dispatcher[T]) waitBatch(s *slot[T]) bool {
 type batchClock struct {
 	enabled bool
 	start   instant
-}
-
-func (c *batchClock) enable() {
-	if !c.enabled {
-		c.enabled = true
-		c.restart()
-	}
 }
 
 func (c *batchClock) restart() {
@@ -131,7 +139,7 @@ type bisector[T comparable] struct {
 	successes   int // successful calls with suspects since a batch last failed
 }
 
-// observe records the result of one call, before it is settled.
+// observe records the result of one call, before the queue does.
 func (b *bisector[T]) observe(attempts []attempt[T]) {
 	first := &attempts[0]
 	failedAsWhole := first.failedBatchSize > 0

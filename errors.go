@@ -2,11 +2,12 @@ package typedqueue
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"reflect"
 	"runtime/debug"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 )
@@ -96,63 +97,109 @@ func (e *RequeueAfterError) Error() string {
 	return fmt.Sprintf("typedqueue: requeue after %v", e.Delay)
 }
 
-// An IncompleteError describes the work that [Runner.RunUntilIdle] or
-// [Runner.RunWhile] did not finish.
-type IncompleteError[T comparable] struct {
-	// Failed holds the last failure of each item that was discarded and did not
-	// succeed later, in the order of those failures.
-	Failed []Failure[T]
-
-	// Omitted is the number of older failures that are missing from Failed.
-	// Only RunWhile omits any.
-	Omitted int
-
-	// Remaining holds the items that are still dirty or processing, in
-	// unspecified order. They are still in the queue.
-	Remaining []T
-
-	// Cause is why the run ended early: the cause of its context,
-	// [ErrShutDown], the error of RunWhile's producer, or an error as described
-	// at [Runner.Run]. It is nil if no work was cut short.
-	Cause error
+// A result is a classified error. The zero value is a plain success.
+type result struct {
+	err           error
+	kind          resultKind
+	panicked      bool          // err contains a PanicError
+	unexpected    bool          // for resultInterrupted: err is more than the cancellation
+	hasItemErrors bool          // err contains an ItemErrors
+	requeue       bool          // err contains a RequeueAfter
+	requeueAfter  time.Duration // the shortest RequeueAfter, if requeue is set
+	retryAfter    time.Duration // the longest RetryAfter, or zero
 }
 
-// Error returns a summary whose length does not depend on the number of items.
-func (e *IncompleteError[T]) Error() string {
-	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed)+e.Omitted, len(e.Remaining))
-	if len(e.Failed) > 0 {
-		first := e.Failed[0]
-		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describeShared(first.Item)), summarize(first.Err))
+// A resultKind is the way an attempt ended. The constants are in order of
+// precedence: among joined errors, the greatest kind wins.
+type resultKind uint8
+
+const (
+	resultSuccess     resultKind = iota // nil or RequeueAfter
+	resultPostponed                     // RetryAfter
+	resultInterrupted                   // cut short because a Runner is stopping
+	resultFailure                       // an ordinary error or a panic
+	resultTerminal                      // Terminal
+)
+
+// defaultRetryAfter replaces a RetryAfter delay that is not positive, so that a
+// missing Retry-After header does not cause a busy loop.
+const defaultRetryAfter = time.Second
+
+// classify interprets the markers (Terminal, RetryAfter and RequeueAfter) in
+// err. It walks the error tree itself, because errors.As would look beneath the
+// outermost marker and would depend on the order of a join. It may panic if err
+// is a nil pointer.
+func classify(err error) result {
+	r := result{kind: resultFailure}
+	switch err := err.(type) {
+	case nil:
+		r.kind = resultSuccess
+	case *TerminalError:
+		r.kind = resultTerminal
+	case *RetryAfterError:
+		r = result{kind: resultPostponed, retryAfter: err.Delay}
+		if err.Delay <= 0 {
+			r.retryAfter = defaultRetryAfter
+		}
+	case *RequeueAfterError:
+		r = result{kind: resultSuccess, requeue: true, requeueAfter: err.Delay}
+	case *PanicError:
+		r.panicked = true
+	case anyItemErrors:
+		r.hasItemErrors = true
+
+		// An empty ItemErrors is a success. A struct that embeds one matches
+		// this case too, but is an error in its own right.
+		if reflect.TypeOf(err).Kind() == reflect.Map && err.numErrors() == 0 {
+			r.kind = resultSuccess
+		}
+	default:
+		if wrapped := unwrapPlain(err); len(wrapped) > 0 {
+			r = classify(wrapped[0])
+			for _, other := range wrapped[1:] {
+				r = r.join(classify(other))
+			}
+		}
 	}
-	if e.Cause != nil {
-		msg += ": " + e.Cause.Error()
-	}
-	return msg
+	r.err = err
+	return r
 }
 
-// Unwrap returns e.Cause, if any, and the error of each failure.
-func (e *IncompleteError[T]) Unwrap() []error {
-	var errs []error
-	if e.Cause != nil {
-		errs = append(errs, e.Cause)
+// unwrapPlain returns the errors that err wraps if it is a plain wrapper or
+// join. It returns nil if err has a meaning of its own, which hides theirs.
+func unwrapPlain(err error) []error {
+	var wrapped []error
+	switch err := err.(type) {
+	case *TerminalError, *RetryAfterError, *PanicError, anyItemErrors, markerMask:
+		return nil
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		wrapped = slices.Clone(err.Unwrap())
 	}
-	for _, f := range e.Failed {
-		errs = append(errs, f.Err)
-	}
-	return errs
+	return slices.DeleteFunc(wrapped, func(err error) bool { return err == nil })
 }
 
-// masksMarkers implements markerMask.
-func (*IncompleteError[T]) masksMarkers() {}
-
-// summarize formats v as one short line.
-func summarize(v any) string {
-	const maxRunes = 120
-	line, _, _ := strings.Cut(formatValue(slog.AnyValue(v)), "\n")
-	if runes := []rune(line); len(runes) > maxRunes {
-		return string(runes[:maxRunes]) + "..."
+// join combines two results that apply to the same attempt. It keeps r.err.
+func (r result) join(other result) result {
+	r.kind = max(r.kind, other.kind)
+	r.panicked = r.panicked || other.panicked
+	r.hasItemErrors = r.hasItemErrors || other.hasItemErrors
+	r.retryAfter = max(r.retryAfter, other.retryAfter)
+	if other.requeue && (!r.requeue || other.requeueAfter < r.requeueAfter) {
+		r.requeue = true
+		r.requeueAfter = other.requeueAfter
 	}
-	return line
+	return r
+}
+
+// maskedErr returns r.err in a form that another queue treats as an
+// ordinary failure. An error that already is one is returned unchanged.
+func (r result) maskedErr() error {
+	if r.kind == resultTerminal || r.retryAfter > 0 || r.requeue || r.hasItemErrors {
+		return &maskedError{r.err}
+	}
+	return r.err
 }
 
 // joinErrors is like errors.Join but returns a sole error unchanged.
@@ -233,20 +280,18 @@ func callIsolated(f func() error) error {
 	return err
 }
 
-// runWithGoexitCleanup calls f. If f calls runtime.Goexit, cleanup runs before
-// the goroutine exits. If f panics, the panic continues and cleanup does not
-// run.
-func runWithGoexitCleanup(f, cleanup func()) {
-	returned := false
-	defer func() {
-		// Recovering is the only way to tell a panic from Goexit.
-		if v := recover(); v != nil {
-			panic(v)
-		}
-		if !returned {
-			cleanup()
-		}
-	}()
-	f()
-	returned = true
+// checkKey panics if key cannot be used as a map key. A NaN could be inserted
+// but never found again. An interface value that holds a slice, map or function
+// makes the comparison itself panic.
+func checkKey[K comparable](key K) {
+	if key != key {
+		panic("typedqueue: item or key is not equal to itself (NaN)")
+	}
+}
+
+// checkContext panics if ctx is nil.
+func checkContext(ctx context.Context) {
+	if ctx == nil {
+		panic("typedqueue: nil context")
+	}
 }

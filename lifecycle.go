@@ -246,13 +246,6 @@ func (q *Queue[T]) idleLocked() bool {
 	return q.ready.len == 0 && q.numDelayed == 0 && q.pauses == 0
 }
 
-// expectsInputLocked reports whether it is worth waiting for more items. It is
-// not if the work is ending, or if producers cannot add until a worker starts.
-func (q *Queue[T]) expectsInputLocked() bool {
-	producersBlocked := q.fullLocked() && q.processing.len == 0
-	return q.phase == phaseOpen && q.numFinishing == 0 && !producersBlocked
-}
-
 // wakeAfterProgressLocked wakes the goroutines that the end of an attempt or
 // the removal of an item may have unblocked.
 func (q *Queue[T]) wakeAfterProgressLocked() {

@@ -139,7 +139,7 @@ func (l *runLog) flushDiscardsLocked() {
 	clear(l.discardErrs)
 }
 
-// logAttempts logs the settled attempts that deserve it. An error that applies
+// logAttempts logs the recorded attempts that deserve it. An error that applies
 // to a whole batch is logged once per message, not once per item.
 func logAttempts[T comparable](l *runLog, attempts []attempt[T]) {
 	var batchLines []logLine[T]
@@ -386,4 +386,14 @@ func hasPointers(v reflect.Value) bool {
 		}
 	}
 	return false
+}
+
+// summarize formats v as one short line.
+func summarize(v any) string {
+	const maxRunes = 120
+	line, _, _ := strings.Cut(formatValue(slog.AnyValue(v)), "\n")
+	if runes := []rune(line); len(runes) > maxRunes {
+		return string(runes[:maxRunes]) + "..."
+	}
+	return line
 }

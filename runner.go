@@ -3,17 +3,17 @@ package typedqueue
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 )
+
+// This file contains the API of Runner. worker.go follows an item through it,
+// and pool.go starts and stops a run.
 
 // A Runner processes the items of a queue with a pool of workers, and retries
 // those that fail. It requires Queue and either Process or ProcessBatch. There
@@ -166,10 +166,10 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 	checkContext(ctx)
 	r.checkConfig()
 
-	p := startPool(ctx, r, nil)
+	p := startPool(ctx, r, 0)
 	p.config.Queue.waitShutDown(p.runCtx)
-	_, cause := p.waitAndStop()
-	return mask(cause)
+	p.stopWorkersWhenIdle()
+	return mask(p.close())
 }
 
 // RunUntilIdle is like Run but also returns once the queue is idle, as defined
@@ -186,7 +186,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 
 	stopFinishing := r.Queue.startFinishing(awaitDebounce)
 	defer stopFinishing()
-	p := startPool(ctx, r, newFailedItems[T](math.MaxInt))
+	p := startPool(ctx, r, math.MaxInt)
 	return p.finish(nil)
 }
 
@@ -214,8 +214,8 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 	checkContext(ctx)
 	r.checkConfig()
 
-	const maxFailures = 10_000
-	p := startPool(ctx, r, newFailedItems[T](maxFailures))
+	const maxDiscards = 10_000
+	p := startPool(ctx, r, maxDiscards)
 	inputErr := p.runProducer(produce)
 	if p.runCtx.Err() == nil {
 		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
@@ -261,6 +261,55 @@ type Failure[T comparable] struct {
 	Discarded bool
 }
 
+// An IncompleteError describes the work that [Runner.RunUntilIdle] or
+// [Runner.RunWhile] did not finish.
+type IncompleteError[T comparable] struct {
+	// Failed holds the last failure of each item that was discarded and did not
+	// succeed later, in the order of those failures.
+	Failed []Failure[T]
+
+	// Omitted is the number of older failures that are missing from Failed.
+	// Only RunWhile omits any.
+	Omitted int
+
+	// Remaining holds the items that are still dirty or processing, in
+	// unspecified order. They are still in the queue.
+	Remaining []T
+
+	// Cause is why the run ended early: the cause of its context,
+	// [ErrShutDown], the error of RunWhile's producer, or an error as described
+	// at [Runner.Run]. It is nil if no work was cut short.
+	Cause error
+}
+
+// Error returns a summary whose length does not depend on the number of items.
+func (e *IncompleteError[T]) Error() string {
+	msg := fmt.Sprintf("typedqueue: %d failed, %d remaining", len(e.Failed)+e.Omitted, len(e.Remaining))
+	if len(e.Failed) > 0 {
+		first := e.Failed[0]
+		msg += fmt.Sprintf(" (first failure: %s: %s)", summarize(describeShared(first.Item)), summarize(first.Err))
+	}
+	if e.Cause != nil {
+		msg += ": " + e.Cause.Error()
+	}
+	return msg
+}
+
+// Unwrap returns e.Cause, if any, and the error of each failure.
+func (e *IncompleteError[T]) Unwrap() []error {
+	var errs []error
+	if e.Cause != nil {
+		errs = append(errs, e.Cause)
+	}
+	for _, f := range e.Failed {
+		errs = append(errs, f.Err)
+	}
+	return errs
+}
+
+// masksMarkers implements markerMask.
+func (*IncompleteError[T]) masksMarkers() {}
+
 // checkConfig panics if r is invalid.
 func (r *Runner[T]) checkConfig() {
 	switch {
@@ -296,251 +345,4 @@ func (r *Runner[T]) withDefaults() Runner[T] {
 		config.BatchWait = 0
 	}
 	return config
-}
-
-// A run has three parts, which are best read in this order:
-//
-//	worker      takes each item through an attempt         worker.go
-//	dispatcher  does the steps that need the queue's lock  dispatcher.go
-//	pool        starts and stops everything                below
-
-// A pool starts and stops the goroutines of one run: its informers and its
-// workers. A run ends in one of three ways:
-//
-//   - The work is over. The dispatcher stops, and the workers exit.
-//   - The caller cancels runCtx, which also stops the dispatcher. Each worker
-//     exits when its call returns. callCtx is canceled after the grace period.
-//   - Something fails, such as an informer, and calls abort. That cancels runCtx
-//     with the same effect.
-type pool[T comparable] struct {
-	config     Runner[T] // a copy, with defaults filled in
-	dispatcher *dispatcher[T]
-	log        *runLog
-
-	// runCtx is done when the caller cancels the run or the pool aborts it.
-	runCtx    context.Context
-	cancelRun context.CancelCauseFunc
-	abortOnce sync.Once
-	abortErr  error
-
-	// callCtx is passed to the calls. It is done GracePeriod after runCtx.
-	callCtx     context.Context
-	cancelCalls context.CancelCauseFunc
-
-	// errTimeout is the cause of a call's context after Timeout. It is unique
-	// to the pool, which may itself be running in a call of another pool.
-	errTimeout error
-
-	// paceSem is a semaphore, held by the one worker that is waiting for a batch
-	// to fill or for a token.
-	paceSem chan struct{}
-
-	workers        sync.WaitGroup
-	background     sync.WaitGroup // all other goroutines
-	stopBackground context.CancelFunc
-
-	synced atomic.Bool // config.Informers have synced
-	resume func()      // ends the pause for that sync
-}
-
-// startPool starts a run of r, which records its discarded items in failed unless
-// that is nil. The caller must call waitAndStop.
-func startPool[T comparable](ctx context.Context, r *Runner[T], failed *failedItems[T]) *pool[T] {
-	p := &pool[T]{
-		config:     r.withDefaults(),
-		errTimeout: fmt.Errorf("typedqueue: Runner.Timeout: %w", context.DeadlineExceeded),
-		paceSem:    make(chan struct{}, 1),
-	}
-	p.runCtx, p.cancelRun = context.WithCancelCause(ctx)
-	p.dispatcher = newDispatcher(p.runCtx, &p.config, failed)
-
-	// Everything else outlives runCtx, because calls in flight may need it.
-	detached := context.WithoutCancel(ctx)
-	p.log = newRunLog(detached, p.config.Logger)
-	p.callCtx, p.cancelCalls = context.WithCancelCause(detached)
-	backgroundCtx, stopBackground := context.WithCancel(detached)
-	p.stopBackground = stopBackground
-
-	p.resume = p.startInformers(backgroundCtx)
-	p.background.Go(p.dispatcher.wakeWorkersAtEnd)
-	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
-	for range p.config.Workers {
-		w := newWorker(p)
-		p.workers.Go(func() { runWithGoexitCleanup(w.run, w.handleGoexit) })
-	}
-	return p
-}
-
-// waitAndStop blocks until the work is over or the run is canceled. It then
-// stops the workers and, after them, the informers. cause is why the run was
-// canceled or aborted, if it was.
-func (p *pool[T]) waitAndStop() (end runEnd, cause error) {
-	defer p.cancelRun(nil)
-
-	end = p.dispatcher.stopWhenIdle(p.synced.Load)
-	p.workers.Wait()
-
-	p.stopBackground()
-	p.background.Wait()
-	p.resume()
-
-	// Log abortErr, because Run does not return it if it was canceled first.
-	if p.abortErr != nil {
-		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
-	}
-	p.log.flush()
-	return end, context.Cause(p.runCtx)
-}
-
-// finish calls waitAndStop and returns the result of RunUntilIdle or RunWhile.
-// inputErr is why the input was cut short, if it was.
-func (p *pool[T]) finish(inputErr error) error {
-	end, cause := p.waitAndStop()
-
-	// Items that were added after the queue became idle belong to the next run.
-	var remaining []T
-	if end != endIdle {
-		remaining = p.config.Queue.Remaining()
-	}
-
-	// A queue that is still paused may be empty only because an informer has
-	// not filled it yet, so that is not a success either.
-	stopErr := p.abortErr
-	if stopErr == nil && (len(remaining) > 0 || end == endPaused) {
-		stopErr = cmp.Or(cause, ErrShutDown)
-	}
-	if errors.Is(inputErr, stopErr) {
-		stopErr = nil // say it only once
-	}
-
-	e := &IncompleteError[T]{Remaining: remaining, Cause: joinErrors(inputErr, stopErr)}
-	e.Failed, e.Omitted = p.dispatcher.takeFailures()
-	if len(e.Failed) == 0 && e.Omitted == 0 && e.Cause == nil {
-		return nil
-	}
-	return e
-}
-
-// abort ends the run because of err. Only the first call has an effect.
-func (p *pool[T]) abort(err error) {
-	p.abortOnce.Do(func() {
-		p.abortErr = err
-		p.cancelRun(err)
-	})
-}
-
-// runProducer calls produce, and returns an error unless it ran to completion.
-func (p *pool[T]) runProducer(produce func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(p.runCtx)
-	defer cancel(nil)
-	returned := make(chan struct{})
-	defer close(returned)
-
-	p.background.Go(func() {
-		p.config.Queue.waitShutDown(ctx)
-		cancel(ErrShutDown)
-
-		// A producer that is blocked in a read would hang the program silently.
-		const patience = 5 * time.Second
-		select {
-		case <-returned:
-		case <-time.After(patience):
-			p.log.log(slog.LevelWarn, "typedqueue: still waiting for the canceled producer to return")
-		}
-	})
-
-	err := callIsolated(func() error { return produce(ctx) })
-	if p.config.Queue.ShuttingDown() {
-		cancel(ErrShutDown) // the goroutine above may not have run yet
-	}
-	if err == nil || err == ctx.Err() {
-		return context.Cause(ctx)
-	}
-	return err
-}
-
-// cancelCallsAfterGracePeriod cancels callCtx GracePeriod after runCtx is done,
-// or as soon as ctx is done.
-func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
-	select {
-	case <-p.runCtx.Done():
-		sleep(ctx, p.config.GracePeriod)
-	case <-ctx.Done():
-	}
-
-	// Calls often return the cause of their context. If that is Terminal, for
-	// example because an informer failed, it must not discard their items.
-	p.cancelCalls(mask(context.Cause(p.runCtx)))
-}
-
-// startInformers runs the informers until ctx is done. It pauses the queue until
-// all of them have synced or resume is called.
-func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
-	if len(p.config.Informers) == 0 {
-		p.synced.Store(true)
-		p.background.Go(func() { p.warnOfMissingInformer(ctx) })
-		return func() {}
-	}
-
-	resume = p.config.Queue.Pause()
-	for _, informer := range p.config.Informers {
-		if inf, ok := informer.(restartable); ok {
-			inf.prepareRun() // before any starts, since one may wait for another
-		}
-	}
-	for _, informer := range p.config.Informers {
-		p.goSupervised(func() error { return runInformer(ctx, informer) })
-	}
-	p.goSupervised(func() error {
-		for _, informer := range p.config.Informers {
-			err := informer.WaitSynced(ctx)
-			if ctx.Err() != nil {
-				return nil // the run is over, so we stopped waiting
-			}
-			if err != nil {
-				return err
-			}
-		}
-		p.synced.Store(true)
-		resume()
-		p.warnOfMissingInformer(ctx)
-		return nil
-	})
-	return resume
-}
-
-// A restartable is an Informer, or a type that embeds one.
-type restartable interface {
-	prepareRun()
-}
-
-var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
-
-// runInformer runs informer. It returns nil only if that stops because of ctx.
-func runInformer(ctx context.Context, informer Runnable) error {
-	err := informer.Run(ctx)
-	stoppedCleanly := err == nil || errors.Is(err, context.Canceled)
-	if stoppedCleanly && ctx.Err() != nil {
-		return nil
-	}
-	return cmp.Or(err, errInformerStopped)
-}
-
-// warnOfMissingInformer logs if the queue stays paused although the Runner's
-// own informers have synced. An informer that feeds the queue but was never
-// started would otherwise stall the program without a trace.
-func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
-	if sleep(ctx, slowThreshold) && p.dispatcher.pausedSinceStart() {
-		p.log.log(slog.LevelWarn,
-			"typedqueue: queue is still paused, perhaps by an informer that is not in Runner.Informers")
-	}
-}
-
-// goSupervised runs task in the background, and aborts the run if it fails.
-func (p *pool[T]) goSupervised(task func() error) {
-	p.background.Go(func() {
-		if err := callIsolated(task); err != nil {
-			p.abort(err)
-		}
-	})
 }

@@ -7,74 +7,110 @@ import (
 	"time"
 )
 
+// This file follows an item through a Runner, from Get to Done.
+
 // A worker is one goroutine of a pool. It treats a call to Process as a batch
 // of one.
 type worker[T comparable] struct {
-	pool       *pool[T]
-	config     *Runner[T]
-	dispatcher *dispatcher[T]
-	slot       *slot[T]
-	watchdog   *watchdog[T]
+	pool   *pool[T]
+	config *Runner[T]
+	queue  *RateLimitingQueue[T]
+
+	batch    []attempt[T] // the attempts in flight; empty between calls
+	watchdog *watchdog[T]
 }
 
 func newWorker[T comparable](p *pool[T]) *worker[T] {
 	return &worker[T]{
-		pool:       p,
-		config:     &p.config,
-		dispatcher: p.dispatcher,
-		slot:       new(slot[T]),
-		watchdog:   &watchdog[T]{log: p.log},
+		pool:     p,
+		config:   &p.config,
+		queue:    p.config.Queue,
+		watchdog: &watchdog[T]{log: p.log},
 	}
 }
 
-// run processes items until the run ends. Its steps are those of a hand-written
-// worker:
-//
-//	start    Get
-//	process  call Process, and classify its error
-//	settle   Forget or AddRateLimited; see attempt.go
-//	report   log and call back, while no other worker can have the item
-//	release  Done
+// run processes items until the run is over. It takes the same steps as a
+// hand-written worker, but holds the queue's mutex from the end of one call to
+// the start of the next, so that a success costs one lock instead of three.
 func (w *worker[T]) run() {
-	started := w.start()
-	for started {
-		w.process(w.slot.attempts)
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
+	defer w.abandonBatchLocked()
 
-		if w.needsReport() || w.paced() {
-			w.dispatcher.settle(w.slot)
-			w.report()
-			w.dispatcher.release(w.slot)
-			started = w.start()
-		} else {
-			// With nothing to do in between, the steps can share one lock.
-			started = w.dispatcher.advance(w.slot)
+	for w.waitLocked() {
+		w.getLocked()
+		w.withoutLock(w.process)
+		w.recordLocked()
+		if w.needsReport() {
+			w.withoutLock(w.report)
 		}
+		w.doneLocked()
 	}
 }
 
-// start blocks until it has started a batch. It reports false if the run is over.
-func (w *worker[T]) start() bool {
-	if w.paced() {
-		return w.startPaced()
+// withoutLock releases the queue's mutex for the duration of f.
+func (w *worker[T]) withoutLock(f func()) {
+	w.queue.mu.Unlock()
+	defer w.queue.mu.Lock()
+	f()
+}
+
+// waitLocked blocks until a batch may start, releasing the mutex while it
+// waits. It reports false if the run is over.
+func (w *worker[T]) waitLocked() bool {
+	if w.config.BatchWait > 0 || w.config.RateLimit != nil {
+		return w.waitPacedLocked()
 	}
-	return w.dispatcher.start(w.slot)
+	return w.waitReadyLocked()
 }
 
-// paced reports whether a call must wait for more than a ready item.
-func (w *worker[T]) paced() bool {
-	return w.config.BatchWait > 0 || w.config.RateLimit != nil
+// waitReadyLocked is like waitLocked but waits only for a ready item.
+func (w *worker[T]) waitReadyLocked() bool {
+	// Unlike Get, keep waiting after a shutdown: another consumer may still
+	// release a dirty item, and the pool would wait for it.
+	for !w.pool.stopped() {
+		if w.queue.canGetLocked() {
+			return true
+		}
+
+		// The pool wakes us when it stops, which is much cheaper than watching
+		// its context during each wait.
+		w.queue.getters.wait(context.Background(), &w.queue.mu)
+	}
+	w.queue.wakeGetterLocked() // we may have been woken for an item
+	return false
 }
 
-// process makes one call for a batch. If the call returns an error or panics,
-// process records that in the attempts, whose results are otherwise successes.
-func (w *worker[T]) process(attempts []attempt[T]) {
-	if onGet := w.config.Queue.OnGet; onGet != nil {
-		for _, a := range attempts {
-			onGet(a.item, a.waited)
+// getLocked corresponds to Get. It fills the batch with ready items.
+func (w *worker[T]) getLocked() {
+	q := w.queue
+	limit := w.config.BatchSize
+	for len(w.batch) < limit && q.canGetLocked() {
+		// An item from a failed batch may only join a smaller one.
+		if limit > 1 {
+			limit = min(limit, w.pool.bisector.maxBatchSize(q.ready.peek()))
+			if len(w.batch) >= limit {
+				break
+			}
+		}
+
+		e, waited := q.getLocked()
+		e.runnerOwned = true
+		w.batch = append(w.batch, attempt[T]{item: e.item, entry: e, waited: waited})
+	}
+	w.pool.delivered = true
+}
+
+// process makes one call for the batch. If the call returns an error or panics,
+// process sets the results of the attempts, which are otherwise successes.
+func (w *worker[T]) process() {
+	if w.queue.OnGet != nil {
+		for _, a := range w.batch {
+			w.queue.OnGet(a.item, a.waited)
 		}
 	}
 	if w.pool.runCtx.Err() != nil {
-		markInterrupted(attempts)
+		w.markInterrupted()
 		return
 	}
 
@@ -84,38 +120,116 @@ func (w *worker[T]) process(attempts []attempt[T]) {
 		ctx, cancel = context.WithTimeoutCause(ctx, w.config.Timeout, w.pool.errTimeout)
 		defer cancel()
 	}
-
-	w.watchdog.begin(attempts[0].item)
-	err := w.call(ctx, attempts)
-	w.watchdog.end()
+	err := w.call(ctx)
 	if err == nil {
 		return
 	}
 
 	// Inspecting err calls its methods, which panic if it is a nil pointer.
-	if panicErr := catchPanic(func() { w.setResults(ctx, attempts, err) }); panicErr != nil {
-		w.setResults(ctx, attempts, panicErr)
+	if panicErr := catchPanic(func() { w.setResults(ctx, err) }); panicErr != nil {
+		w.setResults(ctx, panicErr)
+	}
+}
+
+// recordLocked corresponds to Forget or AddRateLimited. It records the result
+// of each attempt in the queue, but leaves the items processing.
+func (w *worker[T]) recordLocked() {
+	w.pool.bisector.observe(w.batch)
+
+	for i := range w.batch {
+		a := &w.batch[i]
+		if a.recorded {
+			continue
+		}
+		a.worked = w.queue.ageLocked(a.entry)
+		if !a.entry.canceled {
+			w.queue.recordAttemptLocked(a, w.pool.bisector.attemptLimit(a))
+			w.pool.discards.update(a)
+		}
+		a.recorded = true
+	}
+}
+
+// needsReport reports whether the batch concerns the log or a callback.
+func (w *worker[T]) needsReport() bool {
+	for i := range w.batch {
+		if !w.batch[i].succeeded() {
+			return true
+		}
+	}
+	return w.queue.OnDone != nil
+}
+
+// report logs the batch and passes it to the callbacks. Its items are still
+// processing, so no other worker can be using them.
+func (w *worker[T]) report() {
+	logAttempts(w.pool.log, w.batch)
+
+	for i := range w.batch {
+		a := &w.batch[i]
+		if w.queue.OnDone != nil {
+			w.queue.OnDone(a.item, a.worked)
+		}
+		if a.failed() && w.config.OnFailure != nil {
+			w.config.OnFailure(a.failure())
+		}
+	}
+}
+
+// doneLocked corresponds to Done. It leaves the batch empty.
+func (w *worker[T]) doneLocked() {
+	for i := range w.batch {
+		w.queue.doneLocked(w.batch[i].entry)
+	}
+	w.batch = resetSlice(w.batch)
+}
+
+// abandonBatchLocked aborts the run if a callback has ended the worker's
+// goroutine, as t.Fatal does, and returns the unfinished items to the queue.
+func (w *worker[T]) abandonBatchLocked() {
+	if len(w.batch) == 0 {
+		return
+	}
+	w.pool.abort(errGoexit)
+	defer w.doneLocked()
+
+	if last := w.batch[len(w.batch)-1]; !last.recorded {
+		w.markInterrupted()
+		w.recordLocked()
+		w.withoutLock(w.report)
+	}
+}
+
+// markInterrupted makes the items return to the queue without a failure, unless
+// their results have already been recorded.
+func (w *worker[T]) markInterrupted() {
+	for i := range w.batch {
+		if a := &w.batch[i]; !a.recorded {
+			a.result = result{kind: resultInterrupted}
+		}
 	}
 }
 
 // call returns the result of Process or ProcessBatch, or a *PanicError.
-func (w *worker[T]) call(ctx context.Context, attempts []attempt[T]) (err error) {
+func (w *worker[T]) call(ctx context.Context) (err error) {
+	w.watchdog.begin(w.batch[0].item)
+	defer w.watchdog.end()
 	defer recoverTo(&err)
 
 	if w.config.Process != nil {
-		return w.config.Process(ctx, attempts[0].item)
+		return w.config.Process(ctx, w.batch[0].item)
 	}
-	return w.config.ProcessBatch(ctx, itemsOf(attempts))
+	return w.config.ProcessBatch(ctx, itemsOf(w.batch))
 }
 
 // setResults sets the results for a call with context ctx that returned err.
-func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err error) {
+func (w *worker[T]) setResults(ctx context.Context, err error) {
 	batchErr := err // the part of err that applies to every item
 	var itemErrs ItemErrors[T]
 	if w.config.ProcessBatch != nil {
 		itemErrs = make(ItemErrors[T])
 		_, batchErr = extractItemErrors(itemErrs, err)
-		logStrayErrors(w.pool.log, attempts, itemErrs)
+		logStrayErrors(w.pool.log, w.batch, itemErrs)
 	}
 
 	stopping := w.pool.runCtx.Err() != nil
@@ -124,13 +238,13 @@ func (w *worker[T]) setResults(ctx context.Context, attempts []attempt[T], err e
 	batchResult := w.classifyCall(batchErr, interrupted)
 	endedAt, jitter := now(), rand.Float64()
 
-	for i := range attempts {
-		a := &attempts[i]
+	for i := range w.batch {
+		a := &w.batch[i]
 		a.stopping = stopping
 		a.endedAt = endedAt
 		a.jitter = jitter
 		if batchResult.kind == resultFailure {
-			a.failedBatchSize = len(attempts)
+			a.failedBatchSize = len(w.batch)
 		}
 
 		if itemErr := itemErrs[a.item]; itemErr != nil {
@@ -171,76 +285,31 @@ func (w *worker[T]) causedByCancellation(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(w.pool.runCtx))
 }
 
-// itemsOf returns the items of attempts in a new slice.
-func itemsOf[T comparable](attempts []attempt[T]) []T {
-	items := make([]T, len(attempts))
-	for i := range items {
-		items[i] = attempts[i].item
-	}
-	return items
-}
-
-// markInterrupted makes the items return to the queue without a failure.
-func markInterrupted[T comparable](attempts []attempt[T]) {
-	for i := range attempts {
-		attempts[i].result = result{kind: resultInterrupted}
-	}
-}
-
-// needsReport reports whether the batch concerns the log or a callback.
-func (w *worker[T]) needsReport() bool {
-	for i := range w.slot.attempts {
-		if !w.slot.attempts[i].succeeded() {
-			return true
-		}
-	}
-	return w.config.Queue.OnDone != nil
-}
-
-// report logs the settled batch and passes it to the callbacks.
-func (w *worker[T]) report() {
-	logAttempts(w.pool.log, w.slot.attempts)
-	for i := range w.slot.attempts {
-		a := &w.slot.attempts[i]
-		if w.config.Queue.OnDone != nil {
-			w.config.Queue.OnDone(a.item, a.worked)
-		}
-		failed := a.decision.action == actionRetry || a.decision.action == actionDiscard
-		if failed && w.config.OnFailure != nil {
-			w.config.OnFailure(a.failure())
-		}
-	}
-}
-
-// handleGoexit aborts the run after a callback has called runtime.Goexit, and
-// returns the worker's unsettled items to the queue.
-func (w *worker[T]) handleGoexit() {
-	w.watchdog.end()
-	w.pool.abort(errGoexit)
-	defer w.dispatcher.release(w.slot)
-
-	if unsettled := w.slot.attempts[w.slot.numSettled:]; len(unsettled) > 0 {
-		markInterrupted(unsettled)
-		w.dispatcher.settle(w.slot)
-		w.report()
-	}
-}
-
-// startPaced starts a batch as soon as BatchWait and RateLimit allow. It reports
-// false if the run is over.
-//
-// Only one worker waits at a time. Otherwise idle workers would split a batch,
-// or each hold a token and later spend them all at once. It dequeues last, so
-// that a waiting item can still be deduplicated, canceled or overtaken.
-func (w *worker[T]) startPaced() bool {
-	w.pool.paceSem <- struct{}{}
+// waitPacedLocked implements waitLocked if there is a BatchWait or RateLimit.
+// The items stay in the queue meanwhile, where they can still be deduplicated,
+// canceled or overtaken.
+func (w *worker[T]) waitPacedLocked() bool {
+	// Only one worker waits at a time. Otherwise idle workers would split a
+	// batch, or each hold a token and later spend them all at once.
+	w.withoutLock(func() { w.pool.paceSem <- struct{}{} })
 	defer func() { <-w.pool.paceSem }()
 
-	for w.dispatcher.waitBatch(w.slot) && w.waitToken() {
-		if w.dispatcher.tryStart(w.slot) {
+	q := w.queue
+	for w.waitReadyLocked() {
+		q.wakeGetterLocked() // we take no item yet, so pass the signal on
+
+		if !q.batchDueLocked(w.config.BatchSize, w.config.BatchWait) {
+			q.waitBatchLocked(w.pool.dequeueCtx, w.config.BatchSize, w.config.BatchWait)
+			continue
+		}
+		if w.config.RateLimit != nil {
+			w.withoutLock(w.waitToken)
+		}
+
+		// If the items have gone, forfeit the token rather than block holding it.
+		if q.canGetLocked() && !w.pool.stopped() {
 			return true
 		}
-		// The items have gone. Forfeit the token rather than block holding it.
 	}
 	return false
 }
@@ -251,14 +320,11 @@ var errNoTokens = errors.New("typedqueue: Runner.RateLimit no longer grants toke
 // for a change to the limit.
 const limitCheckInterval = time.Second
 
-// waitToken waits for a token, if there is a RateLimit. It reports false if the
-// run is over. It does not use RateLimit.Wait, which ignores changes to the
-// limit and gives up early if the context has a deadline.
-func (w *worker[T]) waitToken() bool {
+// waitToken blocks until it has a token or the run is over. It does not use
+// RateLimit.Wait, which ignores changes to the limit and gives up early if the
+// context has a deadline.
+func (w *worker[T]) waitToken() {
 	limiter := w.config.RateLimit
-	if limiter == nil {
-		return true
-	}
 	reservedLimit := limiter.Limit()
 	token := limiter.Reserve()
 
@@ -270,14 +336,13 @@ func (w *worker[T]) waitToken() bool {
 			delay = min(delay, time.Duration(seconds*float64(time.Second)))
 		}
 		if delay <= 0 {
-			return true
+			return
 		}
-		if !sleep(w.dispatcher.dequeueCtx, min(delay, limitCheckInterval)) {
+		if !sleep(w.pool.dequeueCtx, min(delay, limitCheckInterval)) {
 			token.Cancel()
-			return false
+			return
 		}
 	}
 	token.Cancel()
 	w.pool.abort(errNoTokens)
-	return false
 }
