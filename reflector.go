@@ -19,13 +19,15 @@ import (
 // incomplete, the Source must return an error instead of calling Replace.
 // Changes that precede the first Replace of an [Informer.Run] are ignored.
 //
-// Every call starts with a list. A Source that can resume a broken watch should
-// do so itself, and return only when it has to list again.
+// Every call starts with a list, and one that returns nil without it has failed.
+// A Source that can resume a broken watch should do so itself, and return only
+// when it has to list again.
 //
 // After an error or a panic, the Source is called again with a backoff that
 // grows from about a second to a minute. The backoff resets when the Source
 // returns nil or keeps watching for a minute after its list. [RetryAfter]
-// replaces the backoff, and [Terminal] stops the Informer.
+// replaces the backoff, [Terminal] stops the Informer, and [RequeueAfter] is an
+// ordinary error.
 type Source[V any] func(ctx context.Context, sink Sink[V]) error
 
 // A Sink receives objects from a [Source]. [Store], [FIFO] and [DeltaFIFO]
@@ -163,11 +165,12 @@ func (r *reflector[K, V]) listAndWatch(ctx context.Context) (res result, watched
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.listedAt != 0 {
+	switch {
+	case r.listedAt != 0:
 		watched = r.listedAt.until(now())
 		r.listedAt = 0
-	}
-	if res.err == nil && !r.hasListed.Load() {
+	case res.err == nil:
+		// Refresh would otherwise vouch for a Store that nothing has updated.
 		res = classify(errNoList)
 	}
 	return res, watched

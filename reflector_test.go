@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 // Listing.
@@ -55,12 +57,31 @@ func TestListSourceDiscardsPartialList(t *testing.T) {
 	checkStoreContents(t, s, a1, b1)
 }
 
-func TestSourceThatReturnsWithoutInitialListHasFailed(t *testing.T) {
+func TestSourceThatReturnsWithoutListHasFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		trace := traceSource(t, sourceCall{}, sourceCall{lists: true})
+		trace := traceSource(t, sourceCall{}, sourceCall{lists: true}, sourceCall{})
 
-		checkEqual(t, "calls to OnError", len(trace.errs), 1)
-		checkErrorIs(t, "reported error", errors.Join(trace.errs...), errNoList)
+		want := []error{errNoList, errNoList}
+		checkEqual(t, "arguments of OnError", trace.errs, want, cmpopts.EquateErrors())
+	})
+}
+
+func TestRefreshWaitsForCallThatLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		inf := selfKeyedInformer(func(_ context.Context, sink Sink[int]) error {
+			calls++
+			if calls != 2 {
+				sink.Replace([]int{calls})
+			}
+			return nil
+		})
+		inf.Interval = time.Hour
+		go inf.Run(t.Context())
+		synctest.Wait()
+
+		checkErrorIs(t, "Refresh()", inf.Refresh(t.Context()), nil)
+		checkEqual(t, "objects", inf.Store().List(), []int{3})
 	})
 }
 
@@ -121,6 +142,18 @@ func TestSourceBackoffResetsAfterHealthyWatch(t *testing.T) {
 
 		checkSourceBackoff(t, trace.delays[2], time.Second)
 		checkSourceBackoff(t, trace.delays[3], 2*time.Second)
+	})
+}
+
+func TestQuietWatchThatIsCutReconnectsPromptly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut := sourceCall{lists: true, watchTime: 30 * time.Minute, err: errTest}
+		trace := traceSource(t, cut, cut, cut, cut)
+
+		checkEqual(t, "reconnections", len(trace.delays), 4)
+		for _, delay := range trace.delays {
+			checkSourceBackoff(t, delay, time.Second)
+		}
 	})
 }
 
