@@ -45,6 +45,12 @@ func (e *TerminalError) Unwrap() error { return e.Err }
 // one second if d is not positive, and adding it does not shorten the wait. The
 // attempt is not a failure, so it does not count toward [Runner.MaxAttempts].
 //
+// To count a failure and still wait at least d, join the two errors:
+//
+//	errors.Join(err, typedqueue.RetryAfter(d, nil))
+//
+// Of several RetryAfters in a join, the longest wins.
+//
 // RetryAfter returns a [*RetryAfterError], even if err is nil.
 func RetryAfter(d time.Duration, err error) error {
 	return &RetryAfterError{Delay: d, Err: err}
@@ -75,7 +81,7 @@ func (e *RetryAfterError) Unwrap() error { return e.Err }
 // [Runner.MaxAttempts] at zero, because a discard ends the cycle just as
 // returning nil does. The request is dropped if the item was added during the
 // attempt or becomes ready sooner. The item is added with priority 0, whatever
-// the priority of this attempt.
+// the priority of this attempt. Of several in a join, the shortest wins.
 //
 // If d is positive, the item is not unfinished work: nothing waits for it, and
 // it is not added during RunUntilIdle, Drain or the end of RunWhile, even if it

@@ -256,7 +256,7 @@ type watchdog[T comparable] struct {
 	log *runLog
 
 	mu     sync.Mutex  // guards the fields below; held while logging
-	timer  *time.Timer // calls sample; nil once it has found the worker idle
+	timer  *time.Timer // calls sample; nil until the next call needs it
 	inCall bool
 	item   T
 	minAge time.Duration // of the call, by the time of the next sample

@@ -89,8 +89,8 @@ func (q *objectQueue[K, P]) Keys() []K {
 }
 
 // NumRequeues returns key's number of consecutive failures, not counting an
-// attempt in flight. A consumer can use it to give up on a payload: save the
-// payload elsewhere, and return [Terminal].
+// attempt in flight, whatever the Limiter. A consumer can use it to give up on a
+// payload: save the payload elsewhere, and return [Terminal].
 func (q *objectQueue[K, P]) NumRequeues(key K) int {
 	checkKey(key)
 	q.mu.Lock()
@@ -136,7 +136,7 @@ func (q *objectQueue[K, P]) ShuttingDown() bool {
 
 // HasSynced reports whether the initial list has been processed. If the first
 // write is a Replace, that is when each key it enqueued has succeeded, been
-// discarded or been deleted from a FIFO. If any other write changes the queue
+// discarded or been deleted from a FIFO. If a single object is written
 // first, there is no initial list and HasSynced is true from then on.
 func (q *objectQueue[K, P]) HasSynced() bool {
 	select {

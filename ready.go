@@ -6,9 +6,11 @@ import (
 )
 
 // A readyQueue holds a Queue's ready entries and decides the order in which
-// they are delivered. It is a [priorityQueue] of entries or, if the Queue has a
-// GroupBy function, a priorityQueue of groups, each with its own priorityQueue
-// of entries.
+// they are delivered.
+//
+// With a single priority, it amounts to one linked list. In general it is a
+// [priorityQueue] of entries or, if the Queue has a GroupBy function, a
+// priorityQueue of groups, each with its own priorityQueue of entries.
 type readyQueue[T comparable] struct {
 	grouped     bool
 	maxPerGroup int // zero means no limit
@@ -227,6 +229,9 @@ type rank[E any] struct {
 }
 
 func (r *rank[E]) ranking() *rank[E] { return r }
+
+// load is zero unless the embedding type overrides it, as group does.
+func (r *rank[E]) load() int { return 0 }
 
 // push adds e behind the other elements of its level.
 func (p *priorityQueue[E]) push(e E) {
