@@ -59,6 +59,7 @@ func newZoneController(file string, z zone) *typedqueue.Runner[string] {
 
 		// If the write is reverted before the next list, the Informer sees no
 		// change and will not add the name, so check it again after that list.
+		// While listing fails, this repeats the write.
 		return typedqueue.RequeueAfter(2 * listInterval)
 	}
 

@@ -21,7 +21,10 @@ import (
 const (
 	capacity        = 100              // reports accepted but not yet built
 	shutdownTimeout = 25 * time.Second // Kubernetes kills a process after 30
+	clientTimeout   = 5 * time.Second  // for open requests, within shutdownTimeout
 )
+
+var errShutdownTimeout = errors.New("shutdown timed out")
 
 // serve accepts requests until ctx is done, and then finishes the accepted work
 // within shutdownTimeout. Its error, if any, is an IncompleteError that lists
@@ -29,6 +32,10 @@ const (
 func serve(ctx context.Context, ln net.Listener, build func(context.Context, string) error) error {
 	var q typedqueue.RateLimitingQueue[string]
 	q.Capacity = capacity
+
+	// A shutdown waits for backoffs, so keep them well below shutdownTimeout.
+	backoff := typedqueue.NewItemExponentialFailureRateLimiter[string](time.Second, 5*time.Second)
+	q.Limiter = typedqueue.NewWithJitterRateLimiter(backoff, 0.5)
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /reports/{name}", func(w http.ResponseWriter, req *http.Request) {
@@ -40,19 +47,18 @@ func serve(ctx context.Context, ln net.Listener, build func(context.Context, str
 		w.WriteHeader(http.StatusAccepted)
 	})
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	defer srv.Close() // in case Shutdown runs out of time
 
 	r := typedqueue.Runner[string]{
 		Queue:       &q,
 		Process:     build,
 		Workers:     4,
-		MaxAttempts: 20, // outlasts an outage of 7 minutes
+		MaxAttempts: 100, // outlasts an outage of 8 minutes
 		Timeout:     time.Minute,
 	}
 
 	// Canceling RunWhile abandons the accepted work, so it must outlive ctx.
-	runCtx, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	defer abandon()
+	runCtx, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer abandon(nil)
 
 	return r.RunWhile(runCtx, func(runCtx context.Context) error {
 		served := make(chan error, 1)
@@ -64,9 +70,21 @@ func serve(ctx context.Context, ln net.Listener, build func(context.Context, str
 		case <-runCtx.Done():
 		case err = <-served:
 		}
-		time.AfterFunc(shutdownTimeout, abandon)
-		return errors.Join(err, srv.Shutdown(runCtx))
+		time.AfterFunc(shutdownTimeout, func() { abandon(errShutdownTimeout) })
+		stopServer(srv)
+		return err
 	})
+}
+
+// stopServer lets open requests finish, and disconnects the clients that take
+// too long. Those were never told that their request had been accepted.
+func stopServer(srv *http.Server) {
+	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
+	defer cancel()
+
+	if err := srv.Shutdown(ctx); err != nil {
+		srv.Close()
+	}
 }
 
 func main() {
@@ -95,12 +113,8 @@ func main() {
 		return nil
 	}
 
-	err = serve(ctx, ln, build)
-
-	// A report that was discarded, perhaps weeks ago, was logged at the time
-	// and does not make the shutdown a failure.
 	var incomplete *typedqueue.IncompleteError[string]
-	if errors.As(err, &incomplete) && incomplete.Cause != nil {
-		log.Fatalf("%v; unfinished reports: %q", incomplete.Cause, incomplete.Remaining)
+	if errors.As(serve(ctx, ln, build), &incomplete) {
+		log.Fatalf("%v; unfinished reports: %q", incomplete, incomplete.Remaining)
 	}
 }

@@ -81,6 +81,38 @@ func TestShutdownInOutageReportsRemainingWork(t *testing.T) {
 	})
 }
 
+func TestShutdownJustAfterOutageFinishesAcceptedWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		outageEnd := time.Now().Add(5 * time.Minute)
+		ln, stop := startService(t, func(context.Context, string) error {
+			if time.Now().Before(outageEnd) {
+				return errDown
+			}
+			return nil
+		})
+		requestReports(t, ln, capacity)
+
+		time.Sleep(time.Until(outageEnd))
+		if err := stop(); err != nil {
+			t.Errorf("serve() = %v, want nil", err)
+		}
+	})
+}
+
+func TestStalledClientDoesNotFailShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ln, stop := startService(t, func(context.Context, string) error { return nil })
+		conn, _ := ln.dial(t.Context(), "", "")
+		defer conn.Close()
+		fmt.Fprint(conn, "POST /reports/a HTTP/1.1\r\nHost: service\r\nContent-Length: 1\r\n\r\n")
+		synctest.Wait()
+
+		if err := stop(); err != nil {
+			t.Errorf("serve() = %v, want nil", err)
+		}
+	})
+}
+
 // startService calls serve. The stop function cancels it and returns its result.
 func startService(t *testing.T, build func(context.Context, string) error) (ln pipeListener, stop func() error) {
 	ln = make(pipeListener)
