@@ -281,6 +281,27 @@ func TestInformerWaitSyncedWaitsForListAndHandlers(t *testing.T) {
 	}
 }
 
+// The process loop can apply a list just after it has looked for new listeners.
+// That window is too short to hit, so this test takes the loop's steps itself.
+func TestRefreshWaitsForHandlerThatMissedTheList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := informerListingAfter(0)
+		inf.AddHandler(Handler[string, string]{})
+		go func() {
+			time.Sleep(time.Second)
+			inf.state.markListStarted()
+			inf.state.markListApplied()
+
+			time.Sleep(time.Second)
+			inf.subscribe(inf.state.firstUnsubscribed())
+			inf.state.markSynced()
+		}()
+
+		checkErrorIs(t, "Refresh()", inf.Refresh(t.Context()), nil)
+		checkEqual(t, "time of return", elapsed(), 2*time.Second)
+	})
+}
+
 func TestInformerWaitSyncedAndRefreshBlockWhileNotRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inf := NewInformer(revisionKey, listOf(a1))
