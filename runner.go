@@ -243,9 +243,8 @@ type Failure[T comparable] struct {
 	Item T
 
 	// Err is or wraps the error that the attempt returned, or is a
-	// [*PanicError]. When Runners are nested, the outer one may be given this
-	// error. It then sees an ordinary failure, even if the original was
-	// [Terminal].
+	// [*PanicError]. Of an [ItemErrors], it has only this item's value. To any
+	// other Runner it is an ordinary error, even if the original was [Terminal].
 	Err error
 
 	// Attempt is the number of consecutive failures, including this one.
