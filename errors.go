@@ -286,6 +286,24 @@ func callIsolated(f func() error) error {
 	return err
 }
 
+// runWithGoexitCleanup calls f. If f calls runtime.Goexit, cleanup runs before
+// the goroutine exits. If f panics, the panic continues and cleanup does not
+// run.
+func runWithGoexitCleanup(f, cleanup func()) {
+	returned := false
+	defer func() {
+		// Recovering is the only way to tell a panic from Goexit.
+		if v := recover(); v != nil {
+			panic(v)
+		}
+		if !returned {
+			cleanup()
+		}
+	}()
+	f()
+	returned = true
+}
+
 // checkKey panics if key cannot be used as a map key. A NaN could be inserted
 // but never found again. An interface value that holds a slice, map or function
 // makes the comparison itself panic.

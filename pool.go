@@ -45,8 +45,11 @@ type pool[T comparable] struct {
 	background     sync.WaitGroup // all other goroutines
 	stopBackground context.CancelFunc
 
-	syncing atomic.Bool   // the pool is waiting for config.Informers to sync
-	paceSem chan struct{} // held by the worker in waitPacedLocked
+	synced atomic.Bool // config.Informers have synced
+	resume func()      // ends the pause for that sync
+
+	// paceSem is a semaphore that admits one worker to waitPacedLocked.
+	paceSem chan struct{}
 
 	// The queue's mutex guards the fields below while there are workers.
 	delivered bool // an attempt has started
@@ -55,7 +58,7 @@ type pool[T comparable] struct {
 }
 
 // startPool starts a run of r that remembers up to maxDiscards discarded items.
-// The caller must then call either finish, or stopWorkersWhenIdle and close.
+// The caller must then call waitAndStop or finish.
 func startPool[T comparable](ctx context.Context, r *Runner[T], maxDiscards int) *pool[T] {
 	config := r.withDefaults()
 	p := &pool[T]{
@@ -78,30 +81,96 @@ func startPool[T comparable](ctx context.Context, r *Runner[T], maxDiscards int)
 	if config.BatchWait > 0 {
 		config.Queue.enableBatchClock()
 	}
-	p.startInformers(backgroundCtx)
+	p.resume = p.startInformers(backgroundCtx)
 	p.background.Go(func() { p.cancelCallsAfterGracePeriod(backgroundCtx) })
 	for range config.Workers {
-		p.workers.Go(newWorker(p).run)
+		w := newWorker(p)
+		p.workers.Go(func() { runWithGoexitCleanup(w.run, w.handleGoexit) })
 	}
 	return p
 }
 
-// finish ends the run and returns the result of RunUntilIdle or RunWhile.
+// waitAndStop blocks until the work is over or the run is canceled. It then
+// stops the workers and, after them, the informers. cause is why the run was
+// canceled or aborted, if it was.
+func (p *pool[T]) waitAndStop() (end runEnd, cause error) {
+	defer p.cancelRun(nil)
+
+	end = p.stopDequeueWhenIdle()
+	p.workers.Wait()
+
+	p.stopBackground()
+	p.background.Wait()
+	p.resume()
+
+	// Log abortErr, because Run does not return it if it was canceled first.
+	if p.abortErr != nil {
+		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
+	}
+	p.log.flush()
+	return end, context.Cause(p.runCtx)
+}
+
+// A runEnd is the state of the queue when a run stopped taking items.
+type runEnd uint8
+
+const (
+	endIdle    runEnd = iota // all the work was finished
+	endStopped               // canceled or shut down, so items may remain
+	endPaused                // stopped while still paused, with nothing delivered
+)
+
+// stopDequeueWhenIdle blocks until the work is over or the run is canceled, and
+// then tells the workers to exit.
+func (p *pool[T]) stopDequeueWhenIdle() runEnd {
+	q := p.config.Queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.idleWaiters.waitUntil(p.dequeueCtx, &q.mu, func() bool {
+		workIsOver := q.idleLocked() || q.phase == phaseDrained
+
+		// An informer whose source is down keeps the queue paused indefinitely.
+		// That must not keep the run alive after an explicit ShutDown.
+		gaveUpOnSync := q.shutDownCalls > 0 && !p.synced.Load()
+		return workIsOver || gaveUpOnSync
+	})
+
+	// The queue is still locked, so no worker can take an item that is added
+	// after it became idle.
+	p.stopDequeue()
+	q.getters.broadcast()
+
+	switch {
+	case q.phase == phaseOpen && q.idleLocked():
+		return endIdle
+	case p.pausedSinceStartLocked():
+		return endPaused
+	default:
+		return endStopped
+	}
+}
+
+// stopped reports whether the workers must start no more attempts.
+func (p *pool[T]) stopped() bool {
+	return p.dequeueCtx.Err() != nil
+}
+
+// finish calls waitAndStop and returns the result of RunUntilIdle or RunWhile.
 // inputErr is why the input was cut short, if it was.
 func (p *pool[T]) finish(inputErr error) error {
-	// Items that are added after the queue became idle belong to the next run.
-	var remaining []T
-	cutShort := false
-	if idle := p.stopWorkersWhenIdle(); !idle {
-		// A paused queue may be empty only because no informer has filled it.
-		paused := p.pausedSinceStart()
-		remaining = p.config.Queue.Remaining()
-		cutShort = paused || len(remaining) > 0
-	}
-	cause := p.close()
+	end, cause := p.waitAndStop()
 
+	// Items that were added after the queue became idle belong to the next run.
+	var remaining []T
+	if end != endIdle {
+		remaining = p.config.Queue.Remaining()
+	}
+
+	// A queue that is still paused may be empty only because an informer has
+	// not filled it yet, so that is not a success either.
 	stopErr := p.abortErr
-	if stopErr == nil && cutShort {
+	if stopErr == nil && (len(remaining) > 0 || end == endPaused) {
 		stopErr = cmp.Or(cause, ErrShutDown)
 	}
 	if errors.Is(inputErr, stopErr) {
@@ -118,52 +187,6 @@ func (p *pool[T]) finish(inputErr error) error {
 		return nil
 	}
 	return e
-}
-
-// stopWorkersWhenIdle blocks until the work is over or the run is canceled, and
-// then until the workers have exited. It reports whether they left the queue
-// open and idle.
-func (p *pool[T]) stopWorkersWhenIdle() (idle bool) {
-	q := p.config.Queue
-	q.mu.Lock()
-	q.idleWaiters.waitUntil(p.dequeueCtx, &q.mu, func() bool {
-		workIsOver := q.idleLocked() || q.phase == phaseDrained
-
-		// An informer whose source is down keeps the queue paused indefinitely.
-		// That must not keep the run alive after an explicit ShutDown.
-		gaveUpOnSync := q.shutDownCalls > 0 && p.syncing.Load()
-		return workIsOver || gaveUpOnSync
-	})
-	idle = q.phase == phaseOpen && q.idleLocked()
-
-	// Stop before unlocking, so that no worker takes an item added after this.
-	p.stopDequeue()
-	q.getters.broadcast()
-	q.mu.Unlock()
-
-	p.workers.Wait()
-	return idle
-}
-
-// stopped reports whether the workers must start no more attempts.
-func (p *pool[T]) stopped() bool {
-	return p.dequeueCtx.Err() != nil
-}
-
-// close stops everything but the workers, which must have exited. It returns
-// why the run was canceled or aborted, if it was.
-func (p *pool[T]) close() error {
-	defer p.cancelRun(nil)
-
-	p.stopBackground()
-	p.background.Wait()
-
-	// Log abortErr, because Run does not return it if it was canceled first.
-	if p.abortErr != nil {
-		p.log.log(slog.LevelError, "typedqueue: run aborted", "err", p.abortErr)
-	}
-	p.log.flush()
-	return context.Cause(p.runCtx)
 }
 
 // abort ends the run because of err. Only the first call has an effect.
@@ -219,41 +242,49 @@ func (p *pool[T]) cancelCallsAfterGracePeriod(ctx context.Context) {
 }
 
 // startInformers runs the informers until ctx is done. It pauses the queue until
-// all of them have synced.
-func (p *pool[T]) startInformers(ctx context.Context) {
-	if len(p.config.Informers) == 0 {
+// all of them have synced or resume is called.
+func (p *pool[T]) startInformers(ctx context.Context) (resume func()) {
+	informers := p.config.Informers
+	if len(informers) == 0 {
+		p.synced.Store(true)
 		p.background.Go(func() { p.warnOfMissingInformer(ctx) })
-		return
+		return func() {}
 	}
 
-	resume := p.config.Queue.Pause()
-	p.syncing.Store(true)
-	for _, informer := range p.config.Informers {
+	resume = p.config.Queue.Pause()
+	for _, informer := range informers {
 		if inf, ok := informer.(restartable); ok {
 			inf.prepareRun() // before any starts, since one may wait for another
 		}
 	}
-	for _, informer := range p.config.Informers {
-		p.background.Go(func() {
-			p.abortOnError(func() error { return runInformer(ctx, informer) })
-		})
+	for _, informer := range informers {
+		p.goSupervised(func() error { return runInformer(ctx, informer) })
 	}
-
-	p.background.Go(func() {
-		p.abortOnError(func() error { return waitSynced(ctx, p.config.Informers) })
-
-		// Either the informers have synced, or the workers have been stopped.
-		p.syncing.Store(false)
+	p.goSupervised(func() error {
+		for _, informer := range informers {
+			err := informer.WaitSynced(ctx)
+			if ctx.Err() != nil {
+				return nil // the run is over, so we stopped waiting
+			}
+			if err != nil {
+				return err
+			}
+		}
+		p.synced.Store(true)
 		resume()
 		p.warnOfMissingInformer(ctx)
+		return nil
 	})
+	return resume
 }
 
-// abortOnError calls task, and aborts the run if it fails or panics.
-func (p *pool[T]) abortOnError(task func() error) {
-	if err := callIsolated(task); err != nil {
-		p.abort(err)
-	}
+// goSupervised runs task in the background, and aborts the run if it fails.
+func (p *pool[T]) goSupervised(task func() error) {
+	p.background.Go(func() {
+		if err := callIsolated(task); err != nil {
+			p.abort(err)
+		}
+	})
 }
 
 // A restartable is an Informer, or a type that embeds one.
@@ -273,38 +304,27 @@ func runInformer(ctx context.Context, informer Runnable) error {
 	return cmp.Or(err, errInformerStopped)
 }
 
-// waitSynced blocks until all informers have synced or ctx is done. It returns
-// an error only if one of them fails first.
-func waitSynced(ctx context.Context, informers []Runnable) error {
-	for _, informer := range informers {
-		err := informer.WaitSynced(ctx)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // warnOfMissingInformer logs if the queue stays paused although the Runner's
 // own informers have synced. An informer that feeds the queue but was never
 // started would otherwise stall the program without a trace.
 func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
-	if sleep(ctx, slowThreshold) && p.pausedSinceStart() {
+	if !sleep(ctx, slowThreshold) {
+		return
+	}
+	p.config.Queue.mu.Lock()
+	paused := p.pausedSinceStartLocked()
+	p.config.Queue.mu.Unlock()
+
+	if paused {
 		p.log.log(slog.LevelWarn,
 			"typedqueue: queue is still paused, perhaps by an informer that is not in Runner.Informers")
 	}
 }
 
-// pausedSinceStart reports whether the queue is paused and has delivered nothing
-// to this run, as is the case until every informer that feeds it has synced.
-func (p *pool[T]) pausedSinceStart() bool {
-	q := p.config.Queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.pauses > 0 && !p.delivered
+// pausedSinceStartLocked reports whether the queue is paused and has delivered
+// nothing to this run, as is the case until all that feed it have synced.
+func (p *pool[T]) pausedSinceStartLocked() bool {
+	return p.config.Queue.pauses > 0 && !p.delivered
 }
 
 // A discardList collects [IncompleteError.Failed]: the latest items that were

@@ -168,8 +168,8 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 
 	p := startPool(ctx, r, 0)
 	p.config.Queue.waitShutDown(p.runCtx)
-	p.stopWorkersWhenIdle()
-	return mask(p.close())
+	_, cause := p.waitAndStop()
+	return mask(cause)
 }
 
 // RunUntilIdle is like Run but also returns once the queue is idle, as defined

@@ -943,6 +943,22 @@ func TestRunnerStopsInformersAfterLastCall(t *testing.T) {
 	})
 }
 
+func TestCanceledRunReportsItemsAddedByStoppingInformer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: 2 * time.Second}
+		r := newTestRunner("a")
+		r.Process = backend.call
+		r.Informers = []Runnable{fakeRunnable{run: func(ctx context.Context) error {
+			<-ctx.Done()
+			r.Queue.Add("b")
+			return nil
+		}}}
+
+		err := r.RunUntilIdle(stopAfter(t, time.Second))
+		checkIncomplete(t, err, IncompleteError[string]{Remaining: []string{"b"}, Cause: errStopped})
+	})
+}
+
 func TestRunnerCanBeStoppedBeforeInitialSync(t *testing.T) {
 	tests := []struct {
 		name   string

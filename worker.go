@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -35,7 +36,6 @@ func newWorker[T comparable](p *pool[T]) *worker[T] {
 func (w *worker[T]) run() {
 	w.queue.mu.Lock()
 	defer w.queue.mu.Unlock()
-	defer w.abandonBatchLocked()
 
 	for w.waitLocked() {
 		w.getLocked()
@@ -139,7 +139,7 @@ func (w *worker[T]) recordLocked() {
 	for i := range w.batch {
 		a := &w.batch[i]
 		if a.recorded {
-			continue
+			continue // see handleGoexit
 		}
 		a.worked = w.queue.ageLocked(a.entry)
 		if !a.entry.canceled {
@@ -184,16 +184,16 @@ func (w *worker[T]) doneLocked() {
 	w.batch = resetSlice(w.batch)
 }
 
-// abandonBatchLocked aborts the run if a callback has ended the worker's
-// goroutine, as t.Fatal does, and returns the unfinished items to the queue.
-func (w *worker[T]) abandonBatchLocked() {
-	if len(w.batch) == 0 {
-		return
-	}
+// handleGoexit aborts the run after a callback has ended the worker's goroutine,
+// as t.Fatal does, and returns the unfinished items to the queue.
+func (w *worker[T]) handleGoexit() {
 	w.pool.abort(errGoexit)
+
+	w.queue.mu.Lock()
+	defer w.queue.mu.Unlock()
 	defer w.doneLocked()
 
-	if last := w.batch[len(w.batch)-1]; !last.recorded {
+	if slices.ContainsFunc(w.batch, func(a attempt[T]) bool { return !a.recorded }) {
 		w.markInterrupted()
 		w.recordLocked()
 		w.withoutLock(w.report)

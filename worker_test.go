@@ -219,21 +219,30 @@ func TestRunnerTreatsNilPointerErrorAsFailure(t *testing.T) {
 	}
 }
 
-func TestPanicInOnFailureCrashesTheProgram(t *testing.T) {
+func TestPanicInCallbackCrashesTheProgram(t *testing.T) {
 	const childEnv = "TYPEDQUEUE_TEST_PANIC"
-	if os.Getenv(childEnv) != "" {
-		r := newTestRunner("a")
+	if callback := os.Getenv(childEnv); callback != "" {
+		r := newTestRunner[string]()
 		r.Process = alwaysReturn[string](Terminal(errTest))
-		r.OnFailure = func(Failure[string]) { panic("boom") }
+		switch callback {
+		case "OnFailure":
+			r.OnFailure = func(Failure[string]) { panic("boom") }
+		case "OnGet":
+			r.Queue.OnGet = func(string, time.Duration) { panic("boom") }
+			r.Queue.OnDone = func(string, time.Duration) { runtime.Goexit() } // would hide the panic
+		}
+		r.Queue.Add("a")
 		r.RunUntilIdle(t.Context())
 		return
 	}
 
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), childEnv+"=1")
-	out, err := cmd.CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "panic: boom") {
-		t.Errorf("child process returned %v, want a panic; output:\n%s", err, out)
+	for _, callback := range []string{"OnFailure", "OnGet"} {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), childEnv+"="+callback)
+		out, err := cmd.CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "panic: boom") {
+			t.Errorf("%s: child process returned %v, want a panic; output:\n%s", callback, err, out)
+		}
 	}
 }
 
