@@ -348,17 +348,19 @@ func formatShallow(v reflect.Value) string {
 	switch {
 	case !hasPointers(v):
 		return fmt.Sprint(v)
-	case v.Kind() == reflect.Pointer:
+	case v.Kind() == reflect.Interface:
+		return formatShallow(v.Elem())
+	case v.Kind() != reflect.Struct && v.Kind() != reflect.Array:
 		return fmt.Sprintf("(%v)(%#x)", v.Type(), v.Pointer())
-	case v.Kind() == reflect.Struct && !formatsItself(v.Type()): // a method may hide secrets
-		fields := make([]string, v.NumField())
-		for i := range fields {
-			fields[i] = formatShallow(v.Field(i))
-		}
-		return "{" + strings.Join(fields, " ") + "}"
-	default:
-		return v.Type().String()
+	case formatsItself(v.Type()):
+		return v.Type().String() // its method may exist to hide secrets
 	}
+
+	var texts []string
+	for _, part := range partsOf(v) {
+		texts = append(texts, formatShallow(part))
+	}
+	return "{" + strings.Join(texts, " ") + "}"
 }
 
 // hasPointers reports whether the comparable value v refers to memory that may
@@ -369,23 +371,27 @@ func hasPointers(v reflect.Value) bool {
 		return !v.IsNil()
 	case reflect.Interface:
 		return hasPointers(v.Elem())
-	case reflect.Array:
-		for i := range v.Len() {
-			if hasPointers(v.Index(i)) {
-				return true
-			}
-		}
-	case reflect.Struct:
-		if pkg := v.Type().PkgPath(); pkg == "time" || pkg == "net/netip" {
-			return false // times and addresses are immutable
-		}
-		for i := range v.NumField() {
-			if hasPointers(v.Field(i)) {
-				return true
-			}
-		}
+	case reflect.Struct, reflect.Array:
+		pkg := v.Type().PkgPath()
+		immutable := pkg == "time" || pkg == "net/netip"
+		return !immutable && slices.ContainsFunc(partsOf(v), hasPointers)
 	}
 	return false
+}
+
+// partsOf returns the fields of a struct or the elements of an array.
+func partsOf(v reflect.Value) []reflect.Value {
+	var parts []reflect.Value
+	if v.Kind() == reflect.Struct {
+		for i := range v.NumField() {
+			parts = append(parts, v.Field(i))
+		}
+	} else {
+		for i := range v.Len() {
+			parts = append(parts, v.Index(i))
+		}
+	}
+	return parts
 }
 
 // summarize formats v as one short line.

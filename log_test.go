@@ -386,6 +386,22 @@ func TestOnlyTheWorkerThatHoldsAnItemCallsItsMethods(t *testing.T) {
 	}
 }
 
+func TestItemsWithPointersAreDescribedByAddress(t *testing.T) {
+	p, c := new(int), make(chan int)
+	tests := []struct {
+		item any
+		want string
+	}{
+		{p, fmt.Sprintf("(*int)(%p)", p)},
+		{c, fmt.Sprintf("(chan int)(%p)", c)},
+		{[2]any{"a", p}, fmt.Sprintf("{a (*int)(%p)}", p)},
+		{struct{ id, job any }{7, p}, fmt.Sprintf("{7 (*int)(%p)}", p)},
+	}
+	for _, tt := range tests {
+		checkEqual(t, "description", describeShared(tt.item), any(tt.want))
+	}
+}
+
 func TestImmutableItemsAreDescribedInFull(t *testing.T) {
 	for _, item := range []any{nil, a1, [1]any{"a"}, (*int)(nil), time.Now(), netip.IPv6Loopback()} {
 		if got := describeShared(item); got != item {
