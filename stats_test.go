@@ -345,6 +345,21 @@ func TestSnapshotNFindsMostFailuresWhileQueueChanges(t *testing.T) {
 	}
 }
 
+// SnapshotN can release the lock only when the scan yields, so the scan must not
+// skip items silently.
+func TestSnapshotScanYieldsRepeatedItems(t *testing.T) {
+	q := RateLimitingQueue[string]{Limiter: fixedBackoff[string](time.Hour)}
+	defer q.ShutDown()
+	q.AddAfter("a", time.Hour)
+	q.AddRateLimited("a")
+
+	var got []bool
+	for _, repeated := range q.candidateItemsLocked {
+		got = append(got, repeated)
+	}
+	checkEqual(t, "repeated", got, []bool{false, true})
+}
+
 func TestSnapshotNPanicsOnInvalidSize(t *testing.T) {
 	var q Queue[string]
 	checkPanics(t, "typedqueue: non-positive snapshot size", func() { q.SnapshotN(0) })
