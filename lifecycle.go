@@ -6,10 +6,9 @@ import (
 	"sync"
 )
 
-// This file contains the ways to pause, finish and shut down a Queue, and the
-// conditions that goroutines wait for. Get waits until it can get an item or
-// the queue is exhausted, which can only happen after a shutdown. WaitIdle and
-// the drains wait until the queue is idle.
+// This file contains the ways to pause, drain and shut down a Queue. Draining
+// and the end of a Runner's job are both called finishing: they wait until the
+// queue is idle, and meanwhile suspend whatever could keep it busy.
 
 // lifecycle is the state of a Queue as a whole.
 type lifecycle struct {
@@ -223,16 +222,6 @@ func (q *Queue[T]) waitIdleOrShutDownLocked(ctx context.Context) {
 	q.idleWaiters.waitUntil(ctx, &q.mu, func() bool {
 		return q.idleLocked() || q.shutDownCalls > calls
 	})
-}
-
-// canGetLocked reports whether Get can return an item now.
-func (q *Queue[T]) canGetLocked() bool {
-	return q.ready.canPop() && q.pauses == 0 && q.phase != phaseDrained
-}
-
-// exhaustedLocked reports whether Get should report shutdown.
-func (q *Queue[T]) exhaustedLocked() bool {
-	return q.phase == phaseDrained || (q.phase == phaseShutDown && q.ready.len == 0)
 }
 
 // idleLocked reports whether all the work that can finish has finished.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -335,8 +336,16 @@ type discardList[T comparable] struct {
 	omitted int // failures dropped because of limit
 }
 
+// The limits of a discardList.
+const (
+	noDiscards     = 0           // Run does not return them
+	recentDiscards = 10_000      // RunWhile may run for months
+	allDiscards    = math.MaxInt // RunUntilIdle has a finite input
+)
+
 func newDiscardList[T comparable](limit int) discardList[T] {
-	// A Heap pops equal values in the order in which they were set.
+	// A Heap pops equal values in the order in which they were set, so it can
+	// serve as a map that remembers that order.
 	allEqual := func(a, b Failure[T]) int { return 0 }
 	return discardList[T]{byItem: NewHeap[T](allEqual), limit: limit}
 }
@@ -344,6 +353,8 @@ func newDiscardList[T comparable](limit int) discardList[T] {
 // update takes note of an attempt that has been recorded in the queue.
 func (l *discardList[T]) update(a *attempt[T]) {
 	switch {
+	case l.limit == noDiscards:
+		return
 	case a.succeeded():
 		l.byItem.Delete(a.item)
 	case a.decision.action == actionDiscard:

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"time"
 
@@ -55,8 +54,8 @@ type Runner[T comparable] struct {
 	//
 	// After an ordinary error or a panic, the batch is bisected to find a bad
 	// item: its items are retried in batches of half the size. If MaxAttempts
-	// is above one, an item is always tried alone before such an error discards
-	// it. In rare cases that takes an extra attempt.
+	// is above one, such an error discards an item only once it has failed
+	// alone, even if that takes one attempt more than MaxAttempts.
 	ProcessBatch func(context.Context, []T) error
 
 	// BatchSize is the maximum number of items in a batch. It must be positive
@@ -166,7 +165,7 @@ func (r *Runner[T]) Run(ctx context.Context) error {
 	checkContext(ctx)
 	r.checkConfig()
 
-	p := startPool(ctx, r, 0)
+	p := startPool(ctx, r, noDiscards)
 	p.config.Queue.waitShutDown(p.runCtx)
 	_, cause := p.waitAndStop()
 	return mask(cause)
@@ -186,7 +185,7 @@ func (r *Runner[T]) RunUntilIdle(ctx context.Context) error {
 
 	stopFinishing := r.Queue.startFinishing(awaitDebounce)
 	defer stopFinishing()
-	p := startPool(ctx, r, math.MaxInt)
+	p := startPool(ctx, r, allDiscards)
 	return p.finish(nil)
 }
 
@@ -214,8 +213,7 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 	checkContext(ctx)
 	r.checkConfig()
 
-	const maxDiscards = 10_000
-	p := startPool(ctx, r, maxDiscards)
+	p := startPool(ctx, r, recentDiscards)
 	inputErr := p.runProducer(produce)
 	if p.runCtx.Err() == nil {
 		stopFinishing := p.config.Queue.startFinishing(skipDebounce)
@@ -225,8 +223,8 @@ func (r *Runner[T]) RunWhile(ctx context.Context, produce func(context.Context) 
 }
 
 // A Runnable is a background task that a [Runner] depends on. [Informer]
-// implements it. To wrap an Informer, embed it, so that a Runner can restart it
-// after a failure.
+// implements it. To wrap an Informer, embed it. Otherwise, after the Informer
+// has failed, the next run may see that old error from WaitSynced and stop.
 type Runnable interface {
 	// Run runs the task until ctx is done, and then returns nil or the
 	// context's error. Returning sooner is a failure.
