@@ -20,7 +20,8 @@ const listInterval = 30 * time.Second
 // A record is an entry in a DNS zone.
 type record struct{ Name, Address string }
 
-// A zone is the API of a DNS provider. Put and Delete must be safe to repeat.
+// A zone is the API of a DNS provider. Put and Delete must be safe to repeat,
+// so treat "already exists" and "not found" as success.
 type zone interface {
 	List(ctx context.Context) ([]record, error)
 	Put(ctx context.Context, r record) error
