@@ -176,7 +176,7 @@ func (a *attempt[T]) logMessage() (level slog.Level, msg string, ok bool) {
 	case a.decision.action == actionRetry && (isPowerOfTwo(a.decision.streak) || a.stopping):
 		return slog.LevelWarn, "typedqueue: attempt failed", true
 	case a.decision.action == actionPostpone && isPowerOfTwo(a.decision.streak):
-		return slog.LevelWarn, "typedqueue: attempt postponed", true // contrib/etcd filters this text
+		return slog.LevelWarn, "typedqueue: attempt postponed", true
 	case a.decision.action == actionRestore && a.result.unexpected:
 		return slog.LevelWarn, "typedqueue: attempt failed while stopping", true
 	}
