@@ -295,7 +295,8 @@ type restartable interface {
 
 var errInformerStopped = errors.New("typedqueue: informer stopped unexpectedly")
 
-// runInformer runs informer. It returns nil only if that stops because of ctx.
+// runInformer runs informer until ctx is done. It returns an error if the
+// informer fails or stops sooner.
 func runInformer(ctx context.Context, informer Runnable) error {
 	err := informer.Run(ctx)
 	stoppedCleanly := err == nil || errors.Is(err, context.Canceled)
@@ -323,7 +324,8 @@ func (p *pool[T]) warnOfMissingInformer(ctx context.Context) {
 }
 
 // pausedSinceStartLocked reports whether the queue is paused and has delivered
-// nothing to this run, as is the case until all that feed it have synced.
+// nothing to this run. That is the case until every informer that feeds the
+// queue has synced.
 func (p *pool[T]) pausedSinceStartLocked() bool {
 	return p.config.Queue.pauses > 0 && !p.delivered
 }
