@@ -96,7 +96,8 @@ func (q *Queue[T]) expectsInputLocked() bool {
 	return q.phase == phaseOpen && q.numFinishing == 0 && !producersBlocked
 }
 
-// enableBatchClock must be called before a batch is waited for.
+// enableBatchClock starts the clock that batchDueLocked reads, unless another
+// Runner has already done so.
 func (q *Queue[T]) enableBatchClock() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 
 // This file contains the ways to pause, drain and shut down a Queue. Draining
 // and the end of a Runner's job are both called finishing: they wait until the
-// queue is idle, and meanwhile suspend whatever could keep it busy.
+// queue is idle, and meanwhile suspend RequeueAfter and BatchWait.
 
 // lifecycle is the state of a Queue as a whole.
 type lifecycle struct {

@@ -136,8 +136,8 @@ func (q *objectQueue[K, P]) ShuttingDown() bool {
 
 // HasSynced reports whether the initial list has been processed. If the first
 // write is a Replace, that is when each key it enqueued has succeeded, been
-// discarded or been deleted from a FIFO. If a single object is written
-// first, there is no initial list and HasSynced is true from then on.
+// discarded or been deleted from a FIFO. If a write other than Resync changes
+// the queue first, there is no initial list and HasSynced is true from then on.
 func (q *objectQueue[K, P]) HasSynced() bool {
 	select {
 	case <-q.initial.synced:

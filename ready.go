@@ -8,8 +8,8 @@ import (
 // A readyQueue holds a Queue's ready entries and decides the order in which
 // they are delivered.
 //
-// With a single priority, it amounts to one linked list. In general it is a
-// [priorityQueue] of entries or, if the Queue has a GroupBy function, a
+// With one priority and no groups, it amounts to a linked list. In general it is
+// a [priorityQueue] of entries or, if the Queue has a GroupBy function, a
 // priorityQueue of groups, each with its own priorityQueue of entries.
 type readyQueue[T comparable] struct {
 	grouped     bool
