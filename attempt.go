@@ -3,93 +3,26 @@ package typedqueue
 import "time"
 
 // This file defines what the result of an attempt does to its item: decide
-// chooses an action from that result and the item's history, and applyLocked
-// carries the action out. decide is a pure function, which the FIFOs use too.
+// chooses an action from that result and the item's history, and
+// retries.record carries the action out. decide is a pure function, which the
+// FIFOs use too.
 
-// An attempt is one delivery of an item to a Runner's worker.
-type attempt[T comparable] struct {
-	// Set when the item is dequeued.
-	item   T
-	entry  *entry[T]     // guarded by the queue's mutex
-	waited time.Duration // for Queue.OnGet
-
-	// Set after the call, unless it returned nil. Items that fail in one
-	// call have the same endedAt and jitter, so with the default backoff they
-	// are also retried together.
-	result          result
-	batchWide       bool // the item has no error of its own in an ItemErrors
-	stopping        bool // the run had been canceled when the call returned
-	failedBatchSize int  // zero unless the batch failed as a whole
-	endedAt         instant
-	jitter          float64 // in [0, 1)
-
-	// Set when the result is recorded in the queue.
-	recorded bool
-	decision decision
-	retryIn  time.Duration // for Failure.RetryIn
-	worked   time.Duration // for Queue.OnDone
+// A history is what a queue remembers about an item's unsuccessful attempts.
+type history struct {
+	failures      int    // consecutive failures; RetryAfter does not reset it
+	postponements int    // consecutive RetryAfter results
+	err           error  // error of the last unsuccessful attempt
+	group         string // of the item, for Snapshot
 }
 
-// succeeded reports whether the call returned nil or RequeueAfter for the item.
-func (a *attempt[T]) succeeded() bool {
-	return a.result.kind == resultSuccess
-}
-
-// failed reports whether the queue has counted the attempt as a failure.
-func (a *attempt[T]) failed() bool {
-	return a.decision.action == actionRetry || a.decision.action == actionDiscard
-}
-
-// failure describes an attempt that has failed.
-func (a *attempt[T]) failure() Failure[T] {
-	return Failure[T]{
-		Item:      a.item,
-		Err:       a.result.maskedErr(),
-		Attempt:   a.decision.streak,
-		RetryIn:   a.retryIn,
-		Discarded: a.decision.action == actionDiscard,
-	}
-}
-
-// recordAttemptLocked acts on the result of a, whose item stays processing.
-func (q *RateLimitingQueue[T]) recordAttemptLocked(a *attempt[T], maxAttempts int) {
-	if a.succeeded() {
-		q.succeedLocked(a)
-		return
-	}
-	a.decision = decide(&a.result, a.entry.history(), maxAttempts)
-	a.retryIn = q.applyLocked(a)
-}
-
-// noMaxAttempts is the value of maxAttempts that means no limit.
-const noMaxAttempts = 0
-
-// decide returns the decision for an unsuccessful attempt with result r on an
-// item with history h.
-func decide(r *result, h history, maxAttempts int) decision {
-	switch r.kind {
-	case resultInterrupted:
-		return decision{action: actionRestore, history: h}
-	case resultPostponed:
-		h.postponements++
-		h.err = r.maskedErr()
-		return decision{action: actionPostpone, streak: h.postponements, history: h}
-	}
-
-	failures := h.failures + 1
-	outOfAttempts := maxAttempts != noMaxAttempts && failures >= maxAttempts
-	if r.kind == resultTerminal || outOfAttempts {
-		return decision{action: actionDiscard, streak: failures}
-	}
-	h = history{failures: failures, err: r.maskedErr()}
-	return decision{action: actionRetry, streak: failures, history: h}
+func (h history) empty() bool {
+	return h.failures == 0 && h.postponements == 0
 }
 
 // A decision says how a queue must complete an attempt.
 type decision struct {
-	action  action
-	streak  int     // consecutive failures or postponements, including this one
-	history history // replaces the item's history
+	action action
+	streak int // consecutive failures or postponements, including this one
 }
 
 // An action is what a queue does with an item after an unsuccessful attempt.
@@ -103,60 +36,133 @@ const (
 	actionDiscard                // give up
 )
 
-// succeedLocked records the success of an attempt.
-func (q *RateLimitingQueue[T]) succeedLocked(a *attempt[T]) {
-	q.stats.Succeeded++
-	q.setHistoryLocked(a.entry, history{})
-	forget(q.Limiter, a.item)
-	if a.result.requeue {
-		q.requeueAfterLocked(a)
+// noMaxAttempts is the value of maxAttempts that means no limit.
+const noMaxAttempts = 0
+
+// decide returns the decision for an unsuccessful attempt with result r on an
+// item with history h, and the item's new history.
+func decide(r *result, h history, maxAttempts int) (decision, history) {
+	switch r.kind {
+	case resultInterrupted:
+		return decision{action: actionRestore}, h
+	case resultPostponed:
+		h.postponements++
+		h.err = r.maskedErr()
+		return decision{action: actionPostpone, streak: h.postponements}, h
+	}
+
+	failures := h.failures + 1
+	if r.kind == resultTerminal || outOfAttempts(failures, maxAttempts) {
+		return decision{action: actionDiscard, streak: failures}, history{}
+	}
+	return decision{action: actionRetry, streak: failures}, history{failures: failures, err: r.maskedErr()}
+}
+
+func outOfAttempts(failures, maxAttempts int) bool {
+	return maxAttempts != noMaxAttempts && failures >= maxAttempts
+}
+
+// An attempt is one delivery of an item to a consumer.
+type attempt[T comparable] struct {
+	// Set when the item is dequeued.
+	item     T
+	failures int           // consecutive failures before this attempt
+	waited   time.Duration // for Queue.OnGet
+
+	// result is nil for a plain success. Items that have failed together share it.
+	result *result
+
+	// Set when the result is recorded.
+	recorded bool
+	decision decision
+	retryIn  time.Duration // until the item is ready again, if it will be
+	worked   time.Duration // for Queue.OnDone
+}
+
+// succeeded reports whether the result is nil or RequeueAfter.
+func (a *attempt[T]) succeeded() bool {
+	return a.result == nil || a.result.kind == resultSuccess
+}
+
+// A retryPolicy says how to treat the failures of a consumer's attempts.
+type retryPolicy struct {
+	maxAttempts int
+	retryOnAdd  bool // an Add ends the backoff
+}
+
+// A backoffSeed holds the inputs of a backoff that the items of a batch share,
+// so that with the default backoff they are also retried together.
+type backoffSeed struct {
+	start  instant
+	jitter float64 // in [0, 1)
+}
+
+// record acts on the result of a, whose item stays processing.
+func (r *retries[T]) record(a *attempt[T], policy retryPolicy, seed backoffSeed) {
+	info := r.q.attempts.get(a.item)
+	switch {
+	case info.canceled:
+		// The result is ignored.
+	case !a.succeeded():
+		r.recordUnsuccessful(a, info.rank, policy, seed)
+	case info.retried:
+		// The worker has called AddRateLimited and returned nil. Counting that
+		// as a success would reset the backoff at every attempt.
+	default:
+		r.stats.Succeeded++
+		r.forget(a.item)
+		if a.result != nil && a.result.requeue {
+			r.requeueAfter(a.item, rank{group: info.rank.group}, a.result.requeueAfter)
+		}
 	}
 }
 
-// requeueAfterLocked implements RequeueAfter.
-func (q *RateLimitingQueue[T]) requeueAfterLocked(a *attempt[T]) {
-	e := a.entry
-	if e.dirty {
-		return // the next attempt will decide when to run again
-	}
-	if a.result.requeueAfter <= 0 {
-		q.markUnfinishedLocked(e, 0)
-		return
-	}
-	if q.admitLocked(1) {
-		due := a.endedAt.add(a.result.requeueAfter)
-		q.deadlines.requeues.insert(e.item, e.group(), scheduledAdd{due: due})
-		q.timer.fireBy(due)
+// requeueAfter implements RequeueAfter.
+func (r *retries[T]) requeueAfter(item T, at rank, delay time.Duration) {
+	switch {
+	case r.q.dirty.Contains(item):
+		// The next attempt will decide when to run again.
+	case delay <= 0:
+		r.retry(item, at, hold{end: now()})
+	case r.q.admitLocked(1):
+		r.q.periodicLocked().insert(item, at, now().add(delay))
 	}
 }
 
-// applyLocked carries out the decision for an unsuccessful attempt. It returns
-// the time until the item is retried, or zero if it will not be.
-func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration) {
-	e := a.entry
-	q.setHistoryLocked(e, a.decision.history)
+// recordUnsuccessful implements record for an attempt that did not succeed.
+func (r *retries[T]) recordUnsuccessful(a *attempt[T], at rank, policy retryPolicy, seed backoffSeed) {
+	d, h := decide(a.result, r.histories.get(a.item), policy.maxAttempts)
+	h.group = at.group
 
-	switch a.decision.action {
-	case actionPostpone:
-		q.stats.Postponed++
-		q.markUnfinishedLocked(e, e.attemptPriority())
-	case actionRestore:
-		q.markUnfinishedLocked(e, e.attemptPriority())
-	case actionRetry:
-		e.ensureExtra().lastFailedBatchSize = a.failedBatchSize
-		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
-		q.retryLocked(e, e.attemptPriority(), a.endedAt.add(delay))
+	// An Add during a discarded attempt is new work, so it survives the discard,
+	// and backs off as it would after any other failure.
+	until := firmHold(seed.start.add(a.result.retryAfter))
+	if d.action == actionRetry || (d.action == actionDiscard && r.q.dirty.Contains(a.item) && !policy.retryOnAdd) {
+		delay := r.chargeLimiter(a.item, d.streak, seed.jitter)
+		until.end = max(until.end, seed.start.add(delay))
+		if !policy.retryOnAdd {
+			until.endIfAdd = until.end
+		}
+	}
+
+	r.setHistory(a.item, h)
+	switch d.action {
 	case actionDiscard:
-		q.discardLocked(a)
+		r.discard(a.item, until.end)
+	case actionRetry:
+		r.countRetry()
+		r.retry(a.item, at, until)
+	case actionPostpone:
+		r.stats.Postponed++
+		r.retry(a.item, at, until)
+	case actionRestore:
+		r.retry(a.item, at, until)
 	}
 
-	if a.result.retryAfter > 0 {
-		e.extendHardBackoff(a.endedAt.add(a.result.retryAfter))
+	a.decision = d
+	if r.q.dirty.Contains(a.item) {
+		a.retryIn = seed.start.until(r.holdOf(a.item).end)
 	}
-	if !e.dirty || q.phase != phaseOpen {
-		return 0
-	}
-	return a.endedAt.until(e.delays().notBefore())
 }
 
 // discardCooldown is the minimum time between discarding an item and attempting
@@ -164,19 +170,12 @@ func (q *RateLimitingQueue[T]) applyLocked(a *attempt[T]) (retryIn time.Duration
 // added whenever it fails would be attempted in a busy loop.
 const discardCooldown = time.Second
 
-// discardLocked gives up on the item of a failed attempt.
-func (q *RateLimitingQueue[T]) discardLocked(a *attempt[T]) {
-	e := a.entry
-	q.stats.Discarded++
-
-	// An Add during the attempt is new work, so it survives the discard, and
-	// backs off as it would after any other failure.
-	if e.dirty && !q.RetryOnAdd {
-		delay := q.chargeLimiterLocked(e.item, a.decision.streak, a.jitter)
-		e.extendHardBackoff(a.endedAt.add(delay))
+// discard gives up on item. If it is added again, it is held until at least
+// notBefore.
+func (r *retries[T]) discard(item T, notBefore instant) {
+	r.stats.Discarded++
+	if r.q.phase == phaseOpen {
+		r.setHold(item, firmHold(max(notBefore, now().add(discardCooldown))))
 	}
-	if q.phase == phaseOpen {
-		e.extendHardBackoff(a.endedAt.add(discardCooldown))
-	}
-	forget(q.Limiter, e.item)
+	r.forget(item)
 }

@@ -11,7 +11,7 @@ import "context"
 func (q *Queue[T]) TryAdd(item T) error {
 	checkKey(item)
 	q.mu.Lock()
-	defer q.mu.Unlock()
+	defer q.unlockAndWake()
 	return q.tryAddLocked(item)
 }
 
@@ -25,10 +25,7 @@ func (q *Queue[T]) AddContext(ctx context.Context, item T) error {
 	checkContext(ctx)
 	checkKey(item)
 	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	// We may be woken for room that we do not use, so pass the signal on.
-	defer q.wakeAdderLocked()
+	defer q.unlockAndWake() // which passes any room that is left to the next caller
 
 	q.adders.waitUntil(ctx, &q.mu, func() bool {
 		return q.hasRoomLocked(item) || q.phase != phaseOpen
@@ -47,26 +44,15 @@ func (q *Queue[T]) tryAddLocked(item T) error {
 		q.stats.Rejected++
 		return ErrFull
 	}
-	q.addLocked(item, q.groupOfLocked(item), 0)
+	q.addLocked(item, q.rankLocked(item, 0))
 	return nil
 }
 
 // hasRoomLocked reports whether Capacity allows item to be added.
 func (q *Queue[T]) hasRoomLocked(item T) bool {
-	if !q.fullLocked() {
-		return true
-	}
-	e := q.entries.get(item)
-	return e != nil && e.state != stateUnqueued
+	return !q.fullLocked() || q.dirty.Contains(item) || q.processing.Contains(item)
 }
 
 func (q *Queue[T]) fullLocked() bool {
-	return q.Capacity > 0 && q.numRemainingLocked() >= q.Capacity
-}
-
-// wakeAdderLocked wakes one caller of AddContext, if there is room for it.
-func (q *Queue[T]) wakeAdderLocked() {
-	if !q.fullLocked() {
-		q.adders.signal()
-	}
+	return q.Capacity > 0 && q.remaining >= q.Capacity
 }

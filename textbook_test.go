@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"example.com/typedqueue"
+	"example.com/typedqueue/internal/check"
 )
 
 // A textbookQueue is the algorithm of Queue in its simplest form, without
@@ -67,12 +68,12 @@ func TestTextbookQueueRequeuesAtDone(t *testing.T) {
 	q.Add("a")
 	q.Add("b")
 	q.Add("a")
-	requireEqual(t, "ready items before Get", q.ready, []string{"a", "b"})
+	check.Equal(t, "ready items before Get", q.ready, []string{"a", "b"})
 
 	item, _ := q.Get()
 	q.Add(item)
-	requireEqual(t, "ready items during the attempt", q.ready, []string{"b"})
+	check.Equal(t, "ready items during the attempt", q.ready, []string{"b"})
 
 	q.Done(item)
-	requireEqual(t, "ready items after Done", q.ready, []string{"b", "a"})
+	check.Equal(t, "ready items after Done", q.ready, []string{"b", "a"})
 }

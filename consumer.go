@@ -1,0 +1,181 @@
+package typedqueue
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// A consumer takes items from a RateLimitingQueue in batches, and reports their
+// results. It extends Get and Done with what needs the queue's mutex to be
+// atomic, so that its user never has to lock the queue. Its methods may be
+// called concurrently.
+type consumer[T comparable] struct {
+	q      *RateLimitingQueue[T]
+	ctx    context.Context // no attempt starts once it is done
+	policy retryPolicy
+
+	// The queue's mutex guards the fields below.
+	finished bool    // finish has returned, so no attempt starts
+	emptyAt  instant // when waitBatch last knew that no item was available
+}
+
+// newConsumer returns a consumer of q. The caller
+// must call finish, and after its last attempt, close.
+func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPolicy) *consumer[T] {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.retriesLocked()
+	return &consumer[T]{q: q, ctx: ctx, policy: policy, emptyAt: now()}
+}
+
+func (c *consumer[T]) stoppedLocked() bool {
+	return c.finished || c.ctx.Err() != nil
+}
+
+// get starts attempts on up to n items, and appends them to batch. If block is
+// set, it waits for the first, and appends none only if c has stopped.
+func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
+	q := c.q
+	q.mu.Lock()
+	defer q.unlockAndWake()
+
+	// Unlike Get, keep waiting after a shutdown, because another's Done may still
+	// make an item ready. finish wakes us, which is much cheaper than watching
+	// c.ctx during each wait.
+	for block && !q.canGetLocked() && !c.stoppedLocked() {
+		q.getters.wait(context.Background(), &q.mu)
+	}
+	if c.stoppedLocked() {
+		q.wakeGetterLocked() // we may have been woken for an item
+		return batch
+	}
+
+	for len(batch) < n && q.canGetLocked() {
+		item, _, waited := q.getLocked(true)
+		h, _ := q.retries.histories.lookup(item)
+		batch = append(batch, attempt[T]{item: item, failures: h.failures, waited: waited})
+	}
+	if !block && q.ready.available == 0 {
+		c.emptyAt = now()
+	}
+	return batch
+}
+
+// waitBatch blocks until get would return an item, and either n are available
+// or one may have been for maxWait. It takes nothing from the queue. It reports
+// false if c has stopped.
+func (c *consumer[T]) waitBatch(n int, maxWait time.Duration) bool {
+	q := c.q
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	for !c.stoppedLocked() {
+		switch timeLeft := now().until(c.emptyAt.add(maxWait)); {
+		case q.ready.available == 0:
+			q.watchers.wait(context.Background(), &q.mu)
+			c.emptyAt = now()
+		case !q.deliveringLocked():
+			q.watchers.wait(context.Background(), &q.mu)
+		case timeLeft > 0 && c.canFillLocked(n):
+			ctx, cancel := context.WithTimeout(c.ctx, timeLeft)
+			q.watchers.waitUntil(ctx, &q.mu, func() bool {
+				return c.finished || q.ready.available == 0 || !c.canFillLocked(n)
+			})
+			cancel()
+		default:
+			return true
+		}
+	}
+	return false
+}
+
+// canFillLocked reports whether it is worth waiting for a batch of n items to
+// fill. It is not if the work is ending, or if waiting would hold up the items
+// for which Capacity or MaxPerGroup has no room.
+func (c *consumer[T]) canFillLocked(n int) bool {
+	q := c.q
+	ending := q.phase != phaseOpen || q.finishers > 0
+	outOfRoom := q.fullLocked() || q.ready.saturated > 0
+	return q.ready.available < n && !ending && !outOfRoom
+}
+
+// mayContinue reports whether the attempt on item may start more work. It may
+// not if item has been canceled, or if get would start no new attempt.
+func (c *consumer[T]) mayContinue(item T) bool {
+	q := c.q
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.deliveringLocked() && !c.stoppedLocked() && !q.attempts.get(item).canceled
+}
+
+// record corresponds to Forget or AddRateLimited. It acts on the result of each
+// attempt that has not been recorded yet, but leaves the items processing.
+func (c *consumer[T]) record(batch []attempt[T]) {
+	c.q.mu.Lock()
+	defer c.q.unlockAndWake()
+	c.recordLocked(batch)
+}
+
+func (c *consumer[T]) recordLocked(batch []attempt[T]) {
+	var seed backoffSeed
+	for i := range batch {
+		a := &batch[i]
+		if a.recorded {
+			continue
+		}
+		if !a.succeeded() && seed.start == 0 {
+			seed = backoffSeed{start: now(), jitter: rand.Float64()}
+		}
+		a.worked = c.q.clock.read(a.item)
+		c.q.retries.record(a, c.policy, seed)
+		a.recorded = true
+	}
+}
+
+// done is like record, but also ends the attempts.
+func (c *consumer[T]) done(batch []attempt[T]) {
+	c.q.mu.Lock()
+	defer c.q.unlockAndWake()
+
+	c.recordLocked(batch)
+	for i := range batch {
+		c.q.doneLocked(batch[i].item)
+	}
+}
+
+// waitShutDown blocks until the queue is shut down or ctx is done.
+func (c *consumer[T]) waitShutDown(ctx context.Context) {
+	q := c.q
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.shutDownWaiters.waitUntil(ctx, &q.mu, func() bool { return q.phase != phaseOpen })
+}
+
+// finish waits for the end of the work as Drain does, but then stops c instead
+// of shutting the queue down. If untilPaused is set, a pause ends the wait too.
+// finish reports whether the queue was open and idle.
+func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
+	q := c.q
+	q.mu.Lock()
+	defer q.unlockAndWake()
+
+	q.finishers++
+	q.waitFinishedLocked(c.ctx, func() bool {
+		return q.phase == phaseDrained || (untilPaused && q.pauses > 0)
+	})
+
+	// The queue is still locked, so no attempt can start on an item that is added
+	// after it became idle. Nobody would be left to retry it.
+	c.finished = true
+	q.getters.broadcast()
+	return q.phase == phaseOpen && q.idleLocked()
+}
+
+// close lets the queue resume its periodic work.
+func (c *consumer[T]) close() {
+	c.q.mu.Lock()
+	defer c.q.unlockAndWake()
+	c.q.stopFinishingLocked()
+}

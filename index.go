@@ -1,0 +1,309 @@
+package typedqueue
+
+import (
+	"iter"
+	"slices"
+
+	"golang.org/x/exp/maps"
+)
+
+// An Index finds the objects of a [Store] by values of type I that are computed
+// from them, such as their owner or labels. The Store keeps it up to date.
+// Create one with [NewIndex].
+//
+// Lookups take time proportional to the size of their result. An index value
+// that is unhashable or NaN causes a panic.
+type Index[I comparable, K comparable, V any] struct {
+	store    *Store[K, V]
+	position int // in store.objects.indexes
+}
+
+// NewIndex returns an index of the current and future objects in store.
+// indexFunc returns an object's index values, of which there may be any number.
+// It may be called more than once for an object. It is called with the Store
+// locked and must not use the Store.
+//
+// NewIndex panics if store or indexFunc is nil.
+func NewIndex[I comparable, K comparable, V any](store *Store[K, V], indexFunc func(V) []I) *Index[I, K, V] {
+	if store == nil {
+		panic("typedqueue: nil store")
+	}
+	if indexFunc == nil {
+		panic("typedqueue: nil index function")
+	}
+	store.mu.Lock()
+	defer store.mu.Unlock()
+
+	indexes := append(slices.Clone(store.objects.indexes), &indexTable[I, K, V]{indexFunc: indexFunc})
+	store.objects = buildIndexedMap(store.objects.all(), indexes)
+	return &Index[I, K, V]{store: store, position: len(indexes) - 1}
+}
+
+// Get returns the objects that have the given index value, in unspecified
+// order, or nil if there are none.
+func (x *Index[I, K, V]) Get(value I) []V {
+	checkKey(value)
+	x.checkInitialized()
+	x.store.mu.RLock()
+	defer x.store.mu.RUnlock()
+
+	b := x.tableLocked().buckets.get(value)
+	if b == nil {
+		return nil
+	}
+	objs := make([]V, 0, b.records.Len())
+	for r := range b.records {
+		objs = append(objs, r.obj)
+	}
+	return objs
+}
+
+// Keys is like Get but returns the keys of the objects.
+func (x *Index[I, K, V]) Keys(value I) []K {
+	checkKey(value)
+	x.checkInitialized()
+	x.store.mu.RLock()
+	defer x.store.mu.RUnlock()
+
+	b := x.tableLocked().buckets.get(value)
+	if b == nil {
+		return nil
+	}
+	keys := make([]K, 0, b.records.Len())
+	for r := range b.records {
+		keys = append(keys, r.key)
+	}
+	return keys
+}
+
+// Values returns the index values that at least one object has, in unspecified
+// order.
+func (x *Index[I, K, V]) Values() []I {
+	x.checkInitialized()
+	x.store.mu.RLock()
+	defer x.store.mu.RUnlock()
+	return maps.Keys(x.tableLocked().buckets.m)
+}
+
+// checkInitialized panics if x is a zero value.
+func (x *Index[I, K, V]) checkInitialized() {
+	if x.store == nil {
+		panic("typedqueue: uninitialized index; use NewIndex")
+	}
+}
+
+func (x *Index[I, K, V]) tableLocked() *indexTable[I, K, V] {
+	return x.store.objects.indexes[x.position].(*indexTable[I, K, V])
+}
+
+// An indexedMap holds the objects and indexes of a Store. Each index maps its
+// values to buckets, which are sets of records:
+//
+//	index value ──▶ bucket ◀──▶ record ◀── key
+//
+// A write thus looks its key up in one large map, however many indexes there
+// are. With a map of keys per index, adding was less than half as fast.
+//
+// An object without index values needs no record, so a Store without indexes is
+// just a map. No key is in both maps, and between writes no bucket is empty.
+type indexedMap[K comparable, V any] struct {
+	unindexed shrinkingMap[K, V]
+	records   shrinkingMap[K, *indexRecord[K, V]]
+	indexes   []indexer[K, V]
+	scratch   []*indexBucket[K, V] // lets set compare buckets without allocating
+}
+
+// buildIndexedMap returns a new map of objects with its own copy of each index,
+// so that nothing changes if an index function panics.
+func buildIndexedMap[K comparable, V any](objects iter.Seq2[K, V], indexes []indexer[K, V]) indexedMap[K, V] {
+	var m indexedMap[K, V]
+	for _, x := range indexes {
+		m.indexes = append(m.indexes, x.emptyCopy())
+	}
+	for key, obj := range objects {
+		m.set(key, obj)
+	}
+	return m
+}
+
+func (m *indexedMap[K, V]) len() int {
+	return m.unindexed.len() + m.records.len()
+}
+
+func (m *indexedMap[K, V]) lookup(key K) (obj V, ok bool) {
+	if obj, ok := m.unindexed.lookup(key); ok {
+		return obj, true
+	}
+	if r := m.records.get(key); r != nil {
+		return r.obj, true
+	}
+	return obj, false
+}
+
+func (m *indexedMap[K, V]) keys() []K {
+	keys := slices.Grow(maps.Keys(m.unindexed.m), m.records.len())
+	for key := range m.records.m {
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func (m *indexedMap[K, V]) values() []V {
+	objs := slices.Grow(maps.Values(m.unindexed.m), m.records.len())
+	for _, r := range m.records.m {
+		objs = append(objs, r.obj)
+	}
+	return objs
+}
+
+func (m *indexedMap[K, V]) all() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		for key, obj := range m.unindexed.m {
+			if !yield(key, obj) {
+				return
+			}
+		}
+		for key, r := range m.records.m {
+			if !yield(key, r.obj) {
+				return
+			}
+		}
+	}
+}
+
+func (m *indexedMap[K, V]) set(key K, obj V) {
+	if len(m.indexes) == 0 {
+		m.unindexed.set(key, obj)
+		return
+	}
+
+	// Call all index functions first, since they may panic.
+	defer m.resetScratch()
+	for _, x := range m.indexes {
+		m.scratch = x.appendBuckets(m.scratch, obj)
+	}
+	if len(m.scratch) == 0 {
+		m.deleteRecord(key)
+		m.unindexed.set(key, obj)
+		return
+	}
+
+	r := m.records.get(key)
+	if r == nil {
+		r = new(indexRecord[K, V])
+		m.unindexed.delete(key)
+	}
+
+	// Replace even an equal key, which may point into the old object.
+	r.key = key
+	r.obj = obj
+	m.records.set(key, r)
+
+	if !slices.Equal(r.buckets, m.scratch) {
+		r.moveTo(slices.Clone(m.scratch))
+	}
+}
+
+// resetScratch empties m.scratch, and drops any buckets that were created for
+// an object before an index function panicked.
+func (m *indexedMap[K, V]) resetScratch() {
+	for _, b := range m.scratch {
+		b.dropOrShrink()
+	}
+	m.scratch = resetSlice(shrinkSlice(m.scratch))
+}
+
+func (m *indexedMap[K, V]) delete(key K) {
+	m.unindexed.delete(key)
+	m.deleteRecord(key)
+}
+
+func (m *indexedMap[K, V]) deleteRecord(key K) {
+	if r := m.records.get(key); r != nil {
+		r.moveTo(nil)
+		m.records.delete(key)
+	}
+}
+
+// An indexer is an indexTable with the type of its values erased.
+type indexer[K comparable, V any] interface {
+	// appendBuckets appends the bucket for each of obj's index values to dst,
+	// creating those that are missing. If it panics, it has created none.
+	appendBuckets(dst []*indexBucket[K, V], obj V) []*indexBucket[K, V]
+
+	// emptyCopy returns an indexer with the same function and no buckets.
+	emptyCopy() indexer[K, V]
+}
+
+// An indexTable holds the buckets of one Index.
+type indexTable[I, K comparable, V any] struct {
+	indexFunc func(V) []I
+	buckets   shrinkingMap[I, *indexBucket[K, V]]
+}
+
+func (t *indexTable[I, K, V]) appendBuckets(dst []*indexBucket[K, V], obj V) []*indexBucket[K, V] {
+	values := t.indexFunc(obj)
+	for _, value := range values {
+		checkKey(value)
+	}
+
+	for _, value := range values {
+		b := t.buckets.get(value)
+		if b == nil {
+			b = &indexBucket[K, V]{
+				records: make(Set[*indexRecord[K, V]]),
+				drop:    func() { t.buckets.delete(value) },
+			}
+			t.buckets.set(value, b)
+		}
+		dst = append(dst, b)
+	}
+	return dst
+}
+
+func (t *indexTable[I, K, V]) emptyCopy() indexer[K, V] {
+	return &indexTable[I, K, V]{indexFunc: t.indexFunc}
+}
+
+// An indexRecord is an object that has index values.
+type indexRecord[K comparable, V any] struct {
+	key K
+	obj V
+
+	// buckets are those of all indexes that contain the record. Recomputing
+	// them from obj would miss some if obj had been modified in place.
+	buckets []*indexBucket[K, V]
+}
+
+// moveTo makes r a member of exactly the given buckets.
+func (r *indexRecord[K, V]) moveTo(buckets []*indexBucket[K, V]) {
+	for _, b := range r.buckets {
+		b.records.Delete(r)
+	}
+	for _, b := range buckets {
+		b.records.Insert(r)
+	}
+
+	// Do this last, so as not to drop a bucket that r stays in.
+	for _, b := range r.buckets {
+		b.dropOrShrink()
+	}
+	r.buckets = buckets
+}
+
+// An indexBucket holds the records that have one value of one index.
+type indexBucket[K comparable, V any] struct {
+	records Set[*indexRecord[K, V]]
+	peak    peak
+	drop    func() // removes the bucket from its indexTable
+}
+
+// dropOrShrink drops b if it is empty, and shrinks it if it is nearly so.
+func (b *indexBucket[K, V]) dropOrShrink() {
+	switch n := b.records.Len(); {
+	case n == 0:
+		b.drop()
+	case b.peak.shouldShrink(n):
+		b.records = reallocateMap(b.records)
+	}
+}

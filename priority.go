@@ -1,0 +1,219 @@
+package typedqueue
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+)
+
+// A priorityQueue orders items by highest priority, and then first in, first
+// out. To prevent starvation, one pop in every starvationInterval returns the
+// oldest item instead. The zero value is empty.
+//
+// It keeps a list of slots per priority, so unlike a Heap it needs no map entry
+// per item, and its cost does not depend on the number of items. In exchange,
+// it cannot find an item's slot. It therefore uses lazy deletion: remove only
+// declares the item's slots stale, and pop skips them.
+type priorityQueue[T comparable] struct {
+	// levels is sorted by priority. The last one has an item, unless the queue
+	// is empty.
+	levels []level[T]
+
+	len     int
+	lastSeq uint64
+	pops    uint64
+
+	// raised holds the priority of each item that has been raised. Such an item
+	// keeps its old slots too, and thus its age.
+	raised shrinkingMap[T, int]
+
+	// staleUpTo holds, for each removed item, the seq up to which its slots are
+	// stale. If the item is pushed again, its new slot has a later seq.
+	staleUpTo sparseMap[T, uint64]
+	removals  int // since the stale slots were last dropped
+}
+
+// starvationInterval is how often a priorityQueue ignores priorities. Giving
+// one pop in 16 to the oldest item keeps low priorities moving, and costs
+// urgent work only about 6% of the throughput.
+const starvationInterval = 16
+
+// A level holds the slots of one priority, oldest first.
+type level[T comparable] struct {
+	priority int
+	len      int       // number of items that have this priority now
+	slots    []slot[T] // those before head have been popped
+	head     int
+}
+
+type slot[T comparable] struct {
+	item T
+	seq  uint64 // order of arrival
+}
+
+// push adds item, which must be absent, behind the others of its priority.
+func (p *priorityQueue[T]) push(item T, priority int) {
+	l := p.levelFor(priority)
+	p.lastSeq++
+	l.slots = append(l.slots, slot[T]{item: item, seq: p.lastSeq})
+	l.len++
+	p.len++
+}
+
+// pop removes and returns the next item. The queue must not be empty.
+func (p *priorityQueue[T]) pop() T {
+	p.pops++
+	l := p.top()
+	if p.pops%starvationInterval == 0 && len(p.levels) > 1 {
+		l = p.oldestLevel()
+	}
+	if p.removals > 0 {
+		p.skipStale(l)
+	}
+	item := l.popSlot()
+
+	if priority, ok := p.raised.lookup(item); ok {
+		p.remove(item, priority) // it has other slots
+		return item
+	}
+	l.len--
+	p.len--
+	p.tidy()
+	return item
+}
+
+// raise moves item from one priority to a higher one, behind its other items.
+func (p *priorityQueue[T]) raise(item T, from, to int) {
+	p.push(item, to)
+	p.raised.set(item, to)
+	p.levelFor(from).len--
+	p.len--
+}
+
+// remove removes item, which must be present with the given priority.
+func (p *priorityQueue[T]) remove(item T, priority int) {
+	p.staleUpTo.set(item, p.lastSeq)
+	p.removals++
+	p.raised.delete(item)
+	p.levelFor(priority).len--
+	p.len--
+	p.tidy()
+}
+
+// top returns the level of the highest priority. The queue must not be empty.
+func (p *priorityQueue[T]) top() *level[T] {
+	return &p.levels[len(p.levels)-1]
+}
+
+// levelFor returns the level for priority, which it creates if necessary.
+func (p *priorityQueue[T]) levelFor(priority int) *level[T] {
+	// An empty queue keeps one level for reuse, so that it need not allocate.
+	if len(p.levels) == 1 && (p.len == 0 || p.levels[0].priority == priority) {
+		p.levels[0].priority = priority
+		return &p.levels[0]
+	}
+
+	i, found := slices.BinarySearchFunc(p.levels, priority, func(l level[T], priority int) int {
+		return cmp.Compare(l.priority, priority)
+	})
+	if !found {
+		p.levels = slices.Insert(p.levels, i, level[T]{priority: priority})
+	}
+	return &p.levels[i]
+}
+
+// oldestLevel returns the level that starts with the oldest item.
+func (p *priorityQueue[T]) oldestLevel() *level[T] {
+	for i := range p.levels {
+		p.skipStale(&p.levels[i])
+	}
+	p.dropEmptyLevels()
+
+	oldest := p.top()
+	for i := range p.levels {
+		if l := &p.levels[i]; l.slots[l.head].seq < oldest.slots[oldest.head].seq {
+			oldest = l
+		}
+	}
+	return oldest
+}
+
+func (p *priorityQueue[T]) isStale(s slot[T]) bool {
+	return s.seq <= p.staleUpTo.get(s.item)
+}
+
+// skipStale drops the stale slots at the front of l.
+func (p *priorityQueue[T]) skipStale(l *level[T]) {
+	for len(l.slots) > 0 && p.isStale(l.slots[l.head]) {
+		l.popSlot()
+	}
+}
+
+// tidy is called after an item has left. It drops the stale slots once they
+// outnumber the items, which takes amortized O(1) time, and keeps an item in the
+// top level.
+func (p *priorityQueue[T]) tidy() {
+	if p.removals > p.len {
+		p.dropStale()
+	}
+	for len(p.levels) > 1 && p.top().len == 0 {
+		*p.top() = level[T]{}
+		p.levels = shrinkSlice(p.levels[:len(p.levels)-1])
+	}
+}
+
+func (p *priorityQueue[T]) dropStale() {
+	for i := range p.levels {
+		l := &p.levels[i]
+		l.dropPopped()
+		l.slots = shrinkSlice(slices.DeleteFunc(l.slots, p.isStale))
+	}
+	if p.len > 0 {
+		p.dropEmptyLevels()
+	}
+	p.staleUpTo.clear()
+	p.removals = 0
+}
+
+func (p *priorityQueue[T]) dropEmptyLevels() {
+	isEmpty := func(l level[T]) bool { return len(l.slots) == 0 }
+	p.levels = shrinkSlice(slices.DeleteFunc(p.levels, isEmpty))
+}
+
+// itemsAt returns an iterator over the items that have the priority of l, in
+// order.
+func (p *priorityQueue[T]) itemsAt(l *level[T]) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for _, s := range l.slots[l.head:] {
+			priority, wasRaised := p.raised.lookup(s.item)
+			if p.isStale(s) || (wasRaised && priority != l.priority) {
+				continue
+			}
+			if !yield(s.item) {
+				return
+			}
+		}
+	}
+}
+
+// popSlot removes the first slot and returns its item.
+func (l *level[T]) popSlot() T {
+	item := l.slots[l.head].item
+	l.slots[l.head] = slot[T]{} // so that what item points to can be collected
+	l.head++
+	if l.head >= len(l.slots)-l.head {
+		l.dropPopped()
+	}
+	return item
+}
+
+// dropPopped moves the slots that are left to the front, to reuse the memory.
+func (l *level[T]) dropPopped() {
+	if l.head == len(l.slots) {
+		l.slots = l.slots[:0]
+	} else {
+		l.slots = slices.Delete(l.slots, 0, l.head)
+	}
+	l.slots = shrinkSlice(l.slots)
+	l.head = 0
+}
