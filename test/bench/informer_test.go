@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 
-	"example.com/typedqueue"
+	"example.com/typedqueue/informer"
 )
 
 // An object is what the informers hold. A SharedIndexInformer accepts only
@@ -108,7 +108,7 @@ func syncInformer(run runInformerFunc, objs []*object, handle func(*object)) (up
 }
 
 func runTypedInformer(ctx context.Context, objs []*object, updates chan watch.Event, handle func(*object)) {
-	source := func(ctx context.Context, sink typedqueue.Sink[*object]) error {
+	source := func(ctx context.Context, sink informer.Sink[*object]) error {
 		sink.Replace(objs)
 		for {
 			select {
@@ -120,25 +120,25 @@ func runTypedInformer(ctx context.Context, objs []*object, updates chan watch.Ev
 		}
 	}
 
-	informer := typedqueue.NewInformer((*object).GetName, source)
-	informer.AddHandler(typedqueue.Handler[string, *object]{
+	inf := informer.New((*object).GetName, source)
+	inf.AddHandler(informer.Handler[string, *object]{
 		OnAdd:    func(_ string, obj *object, _ bool) { handle(obj) },
 		OnUpdate: func(_ string, _, obj *object) { handle(obj) },
 	})
-	if err := informer.Run(ctx); ctx.Err() == nil {
+	if err := inf.Run(ctx); ctx.Err() == nil {
 		panic(err)
 	}
 }
 
 func runSharedIndexInformer(ctx context.Context, objs []*object, updates chan watch.Event, handle func(*object)) {
 	source := listerWatcher{objs: objs, updates: updates}
-	informer := cache.NewSharedIndexInformer(source, new(object), 0, nil)
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+	inf := cache.NewSharedIndexInformer(source, new(object), 0, nil)
+	_, err := inf.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(obj any) { handle(obj.(*object)) },
 		UpdateFunc: func(_, obj any) { handle(obj.(*object)) },
 	})
 	must(err)
-	informer.RunWithContext(ctx)
+	inf.RunWithContext(ctx)
 }
 
 // A listerWatcher is the source of a SharedIndexInformer.
