@@ -101,6 +101,23 @@ func (o *observation) discardedRecently() bool {
 	return o.current.Discarded > 0 && o.age(o.lastDiscard) < discardWindow
 }
 
+// postponedRecently reports whether an attempt may have returned RetryAfter
+// within rateWindow.
+func (o *observation) postponedRecently() bool {
+	return o.current.Postponed > o.baseline().Postponed
+}
+
+// baseline returns the latest sample that is at least rateWindow old. If there
+// is none, it returns the zero sample, which describes the queue when it was new.
+func (o *observation) baseline() sample {
+	for _, s := range slices.Backward(o.samples) {
+		if o.age(s) >= rateWindow {
+			return s
+		}
+	}
+	return sample{}
+}
+
 // stalled reports whether items have been ready for stalledAfter without any
 // attempt being made, as happens when the workers have exited. If the samples
 // are too few to tell, known is false.

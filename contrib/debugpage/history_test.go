@@ -121,7 +121,7 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 			Processing: 1,
 			Ready:      2,
 			Scheduled:  3,
-			Delayed:    4,
+			Held:       4,
 			Failing:    5,
 			Adds:       60,
 			Completed:  70,
