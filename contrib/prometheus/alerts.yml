@@ -5,7 +5,7 @@ groups:
   rules:
   # Several items are failing, postponed or discarded, and at most a tenth of the
   # recent attempts succeeded. There may have been no recent attempt at all, if
-  # every item is delayed or gone.
+  # every item is held or gone.
   #
   # The conditions on plain totals cover an instance that met the outage before
   # it was first scraped, which increase cannot see. The ratio does without
@@ -15,14 +15,14 @@ groups:
       (
         workqueue_failing >= 5
         or (
-          workqueue_depth + workqueue_processing + workqueue_delayed >= 5
+          workqueue_depth + workqueue_processing + workqueue_held >= 5
           and (
             increase(workqueue_postponed_total[1h]) >= 5
             or (workqueue_postponed_total >= 5 and workqueue_succeeded_total == 0)
           )
         )
         or (
-          workqueue_delayed >= 5 and workqueue_postponed_total >= 5
+          workqueue_held >= 5 and workqueue_postponed_total >= 5
           unless last_over_time(workqueue_postponed_total[1d] offset 1h)
         )
         or increase(workqueue_discarded_total[10m]) >= 10
@@ -99,11 +99,11 @@ groups:
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueitemsfailing
 
   # RetryAfter is not a failure, so the previous rule does not count it. Here some
-  # item is delayed most of the time, and either postponements keep coming or the
+  # item is held most of the time, and either postponements keep coming or the
   # queue is doing nothing but wait for a long one to end.
   - alert: WorkQueueItemsPostponed
     expr: |
-      avg_over_time(workqueue_delayed[15m]) > 0.5
+      avg_over_time(workqueue_held[15m]) > 0.5
       and (
         rate(workqueue_postponed_total[15m]) > 0
         or (workqueue_postponed_total > 0 and rate(workqueue_completed_total[15m]) == 0)

@@ -8,8 +8,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/http/pprof"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +21,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/debugpage"
+	"example.com/typedqueue/informer"
 	"example.com/typedqueue/test/internal/tools"
 )
 
@@ -43,7 +46,6 @@ func TestRunbookCommandsWork(t *testing.T) {
 		`"order-1"`,
 		"err=unavailable",
 		"err=unavailable",
-		"item=stuck",
 		"[running]",
 		"item=failing err=unavailable attempt=1",
 		"item=postponed err=unavailable attempt=1",
@@ -62,7 +64,7 @@ func TestRunbookCommandsWork(t *testing.T) {
 
 func TestRunbookQuotesRealLogMessages(t *testing.T) {
 	logged := recordIncidentLog(t)
-	for _, msg := range findAll(t, `(typedqueue: [a-z ]+)`, readContribFile(t, "RUNBOOK.md")) {
+	for _, msg := range findAll(t, `(typedqueue: [a-z ,]+)`, readContribFile(t, "RUNBOOK.md")) {
 		if !strings.Contains(logged, strconv.Quote(msg)) {
 			t.Errorf("the runbook quotes %q, which was not logged", msg)
 		}
@@ -101,13 +103,13 @@ func recordIncidentLog(t *testing.T) string {
 	synctest.Test(t, func(t *testing.T) {
 		// The source hangs and fails, works for a while, and then fails for good.
 		start := time.Now()
-		source := typedqueue.ListSource(func(context.Context) ([]string, error) {
+		source := informer.ListSource(func(context.Context) ([]string, error) {
 			switch elapsed := time.Since(start); {
 			case elapsed < time.Minute:
 				time.Sleep(2 * time.Minute)
 				return nil, errUnavailable
 			case elapsed < 10*time.Minute:
-				return []string{"stuck", "failing", "panicking", "postponed", "discarded"}, nil
+				return []string{"failing", "panicking", "postponed", "discarded"}, nil
 			default:
 				return nil, typedqueue.Terminal(errUnavailable)
 			}
@@ -119,31 +121,33 @@ func recordIncidentLog(t *testing.T) string {
 			q.AddAfter(strconv.Itoa(i), 8*time.Minute)
 		}
 
-		informer := typedqueue.NewInformer(func(item string) string { return item }, source)
-		informer.Interval = time.Minute
-		informer.Logger = logger
-		informer.Feed(&q)
+		inf := informer.New(func(item string) string { return item }, source)
+		inf.Interval = time.Minute
+		inf.Logger = logger
+		inf.Feed(&q)
 
-		r := typedqueue.Runner[string]{
-			Queue:     &q,
-			Informers: []typedqueue.Runnable{informer},
-			Process:   misbehave,
-			Workers:   2,
-			Logger:    logger,
+		r := typedqueue.Runner[string]{Queue: &q, Process: misbehave, Workers: 2, Logger: logger}
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { r.Run(ctx) })
+		if err := inf.Run(ctx); !errors.Is(err, errUnavailable) {
+			t.Errorf("informer's Run() = %v, want %v", err, errUnavailable)
 		}
-		if err := r.Run(t.Context()); !errors.Is(err, errUnavailable) {
-			t.Errorf("Run() = %v, want %v", err, errUnavailable)
-		}
+		cancel()
+		wg.Wait()
+
+		// A callback that exits its goroutine aborts the run.
+		q.Add("exiting")
+		exiting := r
+		exiting.OnFailure = func(typedqueue.Failure[string]) { runtime.Goexit() }
+		exiting.Run(t.Context())
 	})
 	return output.String()
 }
 
 // misbehave exhibits the problem that item is named for.
-func misbehave(ctx context.Context, item string) error {
+func misbehave(_ context.Context, item string) error {
 	switch item {
-	case "stuck":
-		<-ctx.Done()
-		return ctx.Err()
 	case "panicking":
 		panic("bug")
 	case "postponed":
