@@ -19,6 +19,34 @@ func Example() {
 	// to bob: ["review requested"]
 }
 
+func TestSteadyStreamIsSentOncePerWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		in := make(chan notification)
+		go func() {
+			defer close(in)
+			for _, line := range []string{"a", "b", "c", "d"} {
+				in <- notification{user: "ann", line: line}
+				time.Sleep(25 * time.Second)
+			}
+		}()
+
+		start := time.Now()
+		var got []string
+		m := mailer{send: func(_ context.Context, _ string, lines []string) error {
+			got = append(got, fmt.Sprint(time.Since(start), lines))
+			return nil
+		}}
+		if err := m.run(t.Context(), in); err != nil {
+			t.Errorf("run() = %v, want nil", err)
+		}
+
+		// The last digest is sent as soon as the input ends.
+		if want := []string{"1m0s [a b c]", "1m40s [d]"}; !slices.Equal(got, want) {
+			t.Errorf("digests = %q, want %q", got, want)
+		}
+	})
+}
+
 // In each case, line b arrives during the first attempt to send line a.
 func TestEachLineIsSentOrDeadLetteredOnce(t *testing.T) {
 	errDown := errors.New("connection refused")

@@ -58,29 +58,16 @@ func TestWatchNoticesReplacedFile(t *testing.T) {
 	checkEqual(t, "contents read", read, []string{"old", "new"})
 }
 
-func TestWatchPacesGrowingFile(t *testing.T) {
-	tests := map[string]struct {
-		cfg  config
-		want []int // size of the file at each run
-	}{
-		"long debounce":  {cfg: config{debounce: time.Second}, want: []int{50}},
-		"short debounce": {cfg: config{debounce: pollInterval / 3}, want: []int{50}},
-		"every":          {cfg: config{debounce: time.Second, every: 2 * time.Second}, want: []int{5, 25, 45, 50}},
-	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			read, _ := watchWhile(t, tt.cfg, func() {
+func TestWatchWaitsUntilFileStopsGrowing(t *testing.T) {
+	for _, debounce := range []time.Duration{time.Second, pollInterval / 3} {
+		t.Run(debounce.String(), func(t *testing.T) {
+			read, _ := watchWhile(t, config{debounce: debounce}, func() {
 				for i := range 50 {
 					writeFile(t, "sub/a", strings.Repeat("x", i+1))
 					time.Sleep(100 * time.Millisecond)
 				}
 			})
-
-			var got []int
-			for _, content := range read {
-				got = append(got, len(content))
-			}
-			checkEqual(t, "sizes read", got, tt.want)
+			checkEqual(t, "contents read", read, []string{strings.Repeat("x", 50)})
 		})
 	}
 }
@@ -134,8 +121,12 @@ func TestFileDeletedWhileQueuedIsSkipped(t *testing.T) {
 
 func TestDeletedFileDoesNotRemain(t *testing.T) {
 	for _, content := range []string{"good", "bad"} {
-		_, ok := watchWhile(t, config{every: time.Hour, attempts: 1}, func() {
+		_, ok := watchWhile(t, config{debounce: time.Minute, attempts: 1}, func() {
 			writeFile(t, "a", content)
+			time.Sleep(time.Minute + settle)
+
+			// The debounce keeps this version in the queue until the end.
+			writeFile(t, "a", "edited")
 			time.Sleep(settle)
 			must(t, os.Remove("a"))
 		})

@@ -74,7 +74,6 @@ type config struct {
 	timeout  time.Duration
 	grace    time.Duration
 	debounce time.Duration
-	every    time.Duration
 	httpAddr string
 }
 
@@ -97,8 +96,6 @@ func parseFlags() config {
 		"how long a command has to exit after SIGTERM, before it is killed")
 	flag.DurationVar(&c.debounce, "debounce", time.Second,
 		"when watching, how long a file must be unchanged before it is processed")
-	flag.DurationVar(&c.every, "every", 0,
-		"when watching, process a changing file this often instead of waiting for -debounce")
 	flag.StringVar(&c.httpAddr, "http", "",
 		"show the queue on a web page at a loopback `address`, such as localhost:8080")
 	flag.Usage = func() {
@@ -133,7 +130,7 @@ func (c *config) validate() error {
 		return errors.New("-workers must be at least 1")
 	case c.attempts < 0:
 		return errors.New("-attempts must not be negative")
-	case min(c.timeout, c.grace, c.debounce, c.every) < 0:
+	case min(c.timeout, c.grace, c.debounce) < 0:
 		return errors.New("durations must not be negative")
 	}
 

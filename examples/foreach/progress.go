@@ -63,7 +63,7 @@ func (p *progress) start(stats func() typedqueue.Stats) (stop func()) {
 			case <-time.After(progressInterval):
 			}
 			s := stats()
-			if line := p.summary(s.Ready + s.Processing + s.Delayed); line != last {
+			if line := p.summary(s.Ready + s.Processing + s.Held); line != last {
 				log.Print(line)
 				last = line
 			}

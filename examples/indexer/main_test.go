@@ -69,7 +69,7 @@ func TestOnlyBadDocumentIsDiscarded(t *testing.T) {
 		err          error
 		wantAttempts int // at most
 	}{
-		{name: "too large", resp: response{status: http.StatusRequestEntityTooLarge}, wantAttempts: 10},
+		{name: "too large", resp: response{status: http.StatusRequestEntityTooLarge}, wantAttempts: 1},
 		{name: "server error", resp: response{status: http.StatusInternalServerError}, wantAttempts: 20},
 		{name: "timeout", err: context.DeadlineExceeded, wantAttempts: 20},
 		{
