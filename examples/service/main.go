@@ -24,8 +24,6 @@ const (
 	clientTimeout   = 5 * time.Second  // for open requests, within shutdownTimeout
 )
 
-var errShutdownTimeout = errors.New("shutdown timed out")
-
 // serve accepts requests until ctx is done, and then finishes the accepted work
 // within shutdownTimeout. Its error, if any, is an IncompleteError that lists
 // the reports that it did not build.
@@ -54,25 +52,19 @@ func serve(ctx context.Context, ln net.Listener, build func(context.Context, str
 		Workers:     4,
 		MaxAttempts: 100, // outlasts an outage of 8 minutes
 		Timeout:     time.Minute,
+		GracePeriod: shutdownTimeout,
 	}
-
-	// Canceling RunWhile abandons the accepted work, so it must outlive ctx.
-	runCtx, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer abandon(nil)
-
-	return r.RunWhile(runCtx, func(runCtx context.Context) error {
+	return r.RunWhile(ctx, func(ctx context.Context) error {
+		defer stopServer(srv)
 		served := make(chan error, 1)
 		go func() { served <- srv.Serve(ln) }()
 
-		var err error
 		select {
 		case <-ctx.Done():
-		case <-runCtx.Done():
-		case err = <-served:
+			return nil // for a service, this is the normal end of the input
+		case err := <-served:
+			return err
 		}
-		time.AfterFunc(shutdownTimeout, func() { abandon(errShutdownTimeout) })
-		stopServer(srv)
-		return err
 	})
 }
 
