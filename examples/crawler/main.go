@@ -21,7 +21,8 @@ import (
 // A fetchFunc downloads a page and returns the absolute URLs of the links to
 // follow. It must return when ctx is done. A redirect should be returned as a
 // link, so that it counts toward the limit of the host that it leads to. The
-// error for a missing page or an unknown host should be Terminal.
+// error for a missing page or an unknown host should be Terminal, and that for
+// 429 Too Many Requests should be RetryAfter.
 type fetchFunc func(ctx context.Context, page string) (links []string, err error)
 
 // crawl fetches start and every page that it leads to, with at most 2 requests
@@ -42,6 +43,7 @@ func crawl(ctx context.Context, start string, fetch fetchFunc) error {
 	}
 	discover(start)
 
+	fetch = withHostDelay(fetch)
 	r := typedqueue.Runner[string]{
 		Queue: &q,
 		Process: func(ctx context.Context, page string) error {
@@ -59,6 +61,35 @@ func crawl(ctx context.Context, start string, fetch fetchFunc) error {
 		Timeout:     10 * time.Second,
 	}
 	return r.RunUntilIdle(ctx)
+}
+
+var errHostBusy = errors.New("the host has asked us to wait")
+
+// withHostDelay wraps fetch so that a RetryAfter applies to a whole host. By
+// itself it concerns one page, and the host would still be asked for the rest.
+func withHostDelay(fetch fetchFunc) fetchFunc {
+	var mu sync.Mutex
+	notBefore := make(map[string]time.Time) // by host
+
+	return func(ctx context.Context, page string) ([]string, error) {
+		host := hostOf(page)
+		mu.Lock()
+		wait := time.Until(notBefore[host])
+		mu.Unlock()
+		if wait > 0 {
+			return nil, typedqueue.RetryAfter(wait, errHostBusy)
+		}
+
+		links, err := fetch(ctx, page)
+		if retry, ok := errors.AsType[*typedqueue.RetryAfterError](err); ok {
+			mu.Lock()
+			defer mu.Unlock()
+			if retry.Delay > time.Until(notBefore[host]) {
+				notBefore[host] = time.Now().Add(retry.Delay)
+			}
+		}
+		return links, err
+	}
 }
 
 // hostOf returns the host name of page, or "" if page is not a valid URL.

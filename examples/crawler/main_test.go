@@ -69,6 +69,38 @@ func TestEachPageIsFetchedOnceDespiteOutage(t *testing.T) {
 	})
 }
 
+func TestTooManyRequestsDelaysWholeHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		busy, healthy := pages("busy", 1000), pages("healthy", 10)
+		links := slices.Concat(busy, healthy)
+		start := time.Now()
+		var refused, fetched atomic.Int64
+		fetch := func(_ context.Context, page string) ([]string, error) {
+			time.Sleep(time.Second)
+			switch inFirstMinute := time.Since(start) < time.Minute; {
+			case hostOf(page) == "busy" && inFirstMinute:
+				refused.Add(1)
+				return nil, typedqueue.RetryAfter(time.Minute, errors.New("429 Too Many Requests"))
+			case hostOf(page) == "healthy" && !inFirstMinute:
+				t.Errorf("%s had to wait for another host", page)
+			}
+			fetched.Add(1)
+			if page == healthy[0] {
+				return links, nil
+			}
+			return nil, nil
+		}
+
+		err := crawl(t.Context(), healthy[0], fetch)
+		if got := int(fetched.Load()); err != nil || got != len(links) {
+			t.Errorf("crawl() = %v after %d pages, want nil after %d", err, got, len(links))
+		}
+		if got := refused.Load(); got > 2 {
+			t.Errorf("%d requests to the busy host in its first minute, want at most 2", got)
+		}
+	})
+}
+
 // pages returns n URLs on host.
 func pages(host string, n int) []string {
 	urls := make([]string, n)
