@@ -11,28 +11,40 @@ import (
 // broken queue. All mutants are compiled into one copy of typedqueue, so that
 // the suites are built only once, and TYPEDQUEUE_MUTANT selects among them.
 type mutant struct {
-	name   string
-	before string // the statement of mutatedFile that bug is inserted before
-	bug    string
+	name     string
+	function string // the header of the function at whose start bug is inserted
+	when     string // the condition under which the bug can strike
+	bug      string
 }
 
-const (
-	mutatedFile = "queue.go"
-	noMutant    = "no-mutant"
-)
+const noMutant = "no-mutant"
 
-// Each mutant strikes every other time that its statement is reached.
+// Each mutant strikes every other time that its condition holds.
 var mutants = []mutant{
 	{
-		name:   "spurious-requeue",
-		before: "q.processing.remove(e)",
-		bug:    "q.markDirtyLocked(e, 0)",
+		name:     "spurious-requeue",
+		function: "func (q *Queue[T]) Done(item T) {",
+		when:     "true",
+		bug:      "q.Add(item)",
 	},
 	{
-		name:   "lost-wakeup",
-		before: "q.getters.signal()",
-		bug:    "return",
+		name:     "lost-wakeup",
+		function: "func (q *Queue[T]) wakeGetterLocked() {",
+		when:     "!q.getters.empty() && q.canGetLocked()",
+		bug:      "return",
 	},
+}
+
+// insert adds m to whichever of files declares its function.
+func (m mutant) insert(files map[string]string) error {
+	mutated := fmt.Sprintf("%s if %s && mutantTriggers(%q) { %s };", m.function, m.when, m.name, m.bug)
+	for name, content := range files {
+		if strings.Contains(content, m.function) {
+			files[name] = strings.Replace(content, m.function, mutated, 1)
+			return nil
+		}
+	}
+	return fmt.Errorf("mutant %s: no file contains %q", m.name, m.function)
 }
 
 // triggerSource is an additional file of the mutated package.
@@ -54,7 +66,7 @@ func mutantTriggers(name string) bool {
 `
 
 // writeMutatedCopy replaces dir with a copy of package typedqueue that contains
-// all the mutants.
+// all the mutants, and of the internal packages that it may import.
 func writeMutatedCopy(dir string) error {
 	sources, err := filepath.Glob(filepath.Join(repoRoot, "*.go"))
 	if err != nil {
@@ -75,18 +87,16 @@ func writeMutatedCopy(dir string) error {
 	}
 
 	for _, m := range mutants {
-		if n := strings.Count(files[mutatedFile], m.before); n != 1 {
-			return fmt.Errorf("mutant %s: %q occurs %d times in %s, want 1",
-				m.name, m.before, n, mutatedFile)
+		if err := m.insert(files); err != nil {
+			return err
 		}
-		mutated := fmt.Sprintf("if mutantTriggers(%q) { %s }; %s", m.name, m.bug, m.before)
-		files[mutatedFile] = strings.Replace(files[mutatedFile], m.before, mutated, 1)
 	}
 
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	internal := os.DirFS(filepath.Join(repoRoot, "internal"))
+	if err := os.CopyFS(filepath.Join(dir, "internal"), internal); err != nil {
 		return err
 	}
 	for name, content := range files {

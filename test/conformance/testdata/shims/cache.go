@@ -140,11 +140,11 @@ func convertDeltas(key string, deltas typedqueue.Deltas[any]) Deltas {
 	return converted
 }
 
-// bookmarkLocked advances the store's resource version if the queue is empty.
+// bookmarkLocked advances the store's resource version if the queue is idle.
 // Some controllers wait for the store to reach a version, and it cannot infer
 // that from deltas that are grouped by object rather than ordered by version.
 func (q *fifoAdapter) bookmarkLocked() {
-	if q.version != "" && q.Len() == 0 {
+	if s := q.Stats(); q.version != "" && s.Ready == 0 && s.Processing == 0 {
 		q.known.Bookmark(q.version)
 	}
 }
