@@ -9,7 +9,9 @@ replace example.com/typedqueue => ../..
 require (
 	example.com/typedqueue v0.0.0-00010101000000-000000000000
 	github.com/go-logr/logr v1.4.3
+	github.com/google/go-cmp v0.7.0
 	github.com/prometheus/client_model v0.6.2 // indirect
+	golang.org/x/sync v0.20.0
 	golang.org/x/time v0.15.0 // indirect
 	k8s.io/api v0.35.0
 	k8s.io/apimachinery v0.35.0
@@ -19,8 +21,6 @@ require (
 	pgregory.net/rapid v1.3.0
 	sigs.k8s.io/controller-runtime v0.23.0
 )
-
-require github.com/google/go-cmp v0.7.0
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
@@ -50,9 +50,9 @@ require (
 	github.com/x448/float16 v0.8.4 // indirect
 	go.yaml.in/yaml/v2 v2.4.3 // indirect
 	go.yaml.in/yaml/v3 v3.0.4 // indirect
+	golang.org/x/exp v0.0.0-20260410095643-746e56fc9e2f // indirect
 	golang.org/x/net v0.47.0 // indirect
 	golang.org/x/oauth2 v0.30.0 // indirect
-	golang.org/x/sync v0.18.0 // indirect
 	golang.org/x/sys v0.38.0 // indirect
 	golang.org/x/term v0.37.0 // indirect
 	golang.org/x/text v0.31.0 // indirect

@@ -101,7 +101,12 @@ func TestReportMetricsIsExactAfterConcurrentUpdates(t *testing.T) {
 		update := kube.ReportMetrics(&provider, "shared", &q)
 		for range numWorkers {
 			wg.Go(func() {
-				for range q.Consume(t.Context()) {
+				for {
+					item, shutdown := q.Get()
+					if shutdown {
+						return
+					}
+					q.Done(item)
 				}
 			})
 		}

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 
-	"example.com/typedqueue"
+	"example.com/typedqueue/informer"
 )
 
 // KeyOf returns obj's namespace and name. It is the key function for an Informer
@@ -22,7 +22,7 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 // Source returns a source of the objects that lw lists and watches. Each
 // Informer needs a source of its own.
 //
-//	pods := typedqueue.NewInformer(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
+//	pods := informer.New(kube.KeyOf[*corev1.Pod], kube.Source[*corev1.Pod](lw))
 //
 // The source runs a [cache.Reflector], which resumes interrupted watches. If a
 // watch cannot be resumed, for example because the resource version has expired,
@@ -31,7 +31,7 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 // object, the object is ignored.
 //
 // Source panics if lw is nil.
-func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
+func Source[T runtime.Object](lw cache.ListerWatcher) informer.Source[T] {
 	if lw == nil {
 		panic("typedqueue: nil ListerWatcher")
 	}
@@ -46,7 +46,7 @@ func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 		TypeDescription: typeName,
 	})
 
-	return func(ctx context.Context, sink typedqueue.Sink[T]) error {
+	return func(ctx context.Context, sink informer.Sink[T]) error {
 		store.sink = sink
 		err := reflector.ListAndWatchWithContext(ctx)
 		if err == nil && ctx.Err() == nil {
@@ -59,7 +59,7 @@ func Source[T runtime.Object](lw cache.ListerWatcher) typedqueue.Source[T] {
 
 // A reflectorStore adapts a Sink to [cache.ReflectorStore].
 type reflectorStore[T any] struct {
-	sink typedqueue.Sink[T]
+	sink informer.Sink[T]
 }
 
 func (s *reflectorStore[T]) Add(obj any) error {

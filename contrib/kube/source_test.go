@@ -39,6 +39,11 @@ type podRecorder struct {
 // recordPods subscribes to pods. It ignores updates that change nothing.
 func recordPods(pods *podInformer) *podRecorder {
 	r := new(podRecorder)
+	pods.OnError = func(err error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.lastErr = err
+	}
 	pods.AddHandler(podHandler{
 		OnAdd: func(_ types.NamespacedName, pod *corev1.Pod, initial bool) {
 			r.record(pod, podEvent{Type: typedqueue.Added, Initial: initial})
@@ -52,11 +57,6 @@ func recordPods(pods *podInformer) *podRecorder {
 			r.record(pod, podEvent{Type: typedqueue.Deleted})
 		},
 	})
-	pods.OnError = func(err error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.lastErr = err
-	}
 	return r
 }
 
@@ -173,31 +173,25 @@ func TestSourceReportsEveryChange(t *testing.T) {
 	}
 }
 
-func TestSourceListsAtTheStartOfEachRun(t *testing.T) {
+func TestSourceListsAtTheStartOfEachCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeServer(t, newPod("a", "node1"))
-		pods := newPodInformer(server)
-		recorder := recordPods(pods)
-		runBriefly := func() {
+		store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
+		listAndWatch := kube.Source[*corev1.Pod](server)
+		callBriefly := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if err := pods.Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("Run() = %v, want %v", err, context.DeadlineExceeded)
+			if err := listAndWatch(ctx, store); err != nil {
+				t.Errorf("source error = %v, want nil", err)
 			}
 		}
 
-		runBriefly()
-		server.Delete(newPod("a", ""))
-		runBriefly()
+		callBriefly()
+		checkEqual(t, "objects after the first call", store.Len(), 1)
 
-		got, err := recorder.take()
-		if err != nil {
-			t.Errorf("source error = %v, want nil", err)
-		}
-		checkEqual(t, "events", got, []podEvent{
-			{Type: typedqueue.Added, Name: "a", Node: "node1", Initial: true},
-			{Type: typedqueue.Deleted, Name: "a", Node: "node1"},
-		})
+		server.DeleteDropWatch(newPod("a", ""))
+		callBriefly()
+		checkEqual(t, "objects after the second call", store.Len(), 0)
 	})
 }
 

@@ -11,16 +11,19 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/envtest"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/informer"
 )
 
 // podClient is the part of a clientset that keepOnePod uses.
@@ -44,16 +47,18 @@ func keepOnePod(ctx context.Context, lw cache.ListerWatcher, client podClient, l
 	}
 
 	var q typedqueue.RateLimitingQueue[string]
-	q.MinInterval = 100 * time.Millisecond
 	q.Add("worker")
+	informer.FeedFunc(pods, &q, func(types.NamespacedName, *corev1.Pod) []string {
+		return []string{"worker"}
+	})
 	runner := typedqueue.Runner[string]{
-		Queue:     &q,
-		Informers: []typedqueue.Runnable{pods},
+		Queue: &q,
 		Process: func(ctx context.Context, item string) error {
 			if pods.Store().Len() > 0 {
 				return nil
 			}
-			q.Add(item) // check again right after this attempt
+			q.Add(item)                        // check again right after this attempt
+			time.Sleep(100 * time.Millisecond) // limits the duplicates if there is a bug
 
 			pod, err := client.Create(ctx, template, metav1.CreateOptions{})
 			if err != nil {
@@ -62,7 +67,21 @@ func keepOnePod(ctx context.Context, lw cache.ListerWatcher, client podClient, l
 			return kube.WaitForWrite(ctx, pods.Store(), pod, client.Get)
 		},
 	}
-	return runner.RunUntilIdle(ctx)
+
+	g, ctx := errgroup.WithContext(ctx)
+	informerCtx, stopInformer := context.WithCancel(ctx)
+	defer stopInformer()
+	g.Go(func() error {
+		if err := pods.Run(informerCtx); informerCtx.Err() == nil {
+			return err
+		}
+		return nil
+	})
+	g.Go(func() error {
+		defer stopInformer()
+		return runner.RunUntilIdle(ctx)
+	})
+	return g.Wait()
 }
 
 var errNotFound = apierrors.NewNotFound(corev1.Resource("pods"), "")
