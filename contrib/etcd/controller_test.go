@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
 	"example.com/typedqueue"
@@ -69,44 +71,44 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			name:   "failure",
 			key:    selfKey,
 			result: errors.New("out of stock"),
-			want:   typedqueue.Stats{Delayed: 1, Failing: 1, Retries: 1},
+			want:   typedqueue.Stats{Held: 1, Failing: 1, Retries: 1},
 		},
 		{
 			name:   "stale commit",
 			key:    selfKey,
 			result: fmt.Errorf("ship: %w", ErrStale),
-			want:   typedqueue.Stats{Delayed: 1, Postponed: 1},
+			want:   typedqueue.Stats{Held: 1, Postponed: 1},
 		},
 		{
 			name:   "fenced commit",
 			key:    selfKey,
 			result: fmt.Errorf("ship: %w", ErrFenced),
-			want:   typedqueue.Stats{Delayed: 1, Postponed: 1},
+			want:   typedqueue.Stats{Held: 1, Postponed: 1},
 		},
 		{
 			name:      "error after losing the lease",
 			key:       selfKey,
 			loseLease: true,
 			result:    context.Canceled,
-			want:      typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+			want:      typedqueue.Stats{Paused: true, Held: 1, Postponed: 1},
 		},
 		{
 			name:      "nil after losing the lease",
 			key:       selfKey,
 			loseLease: true,
-			want:      typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+			want:      typedqueue.Stats{Paused: true, Held: 1, Postponed: 1},
 		},
 		{
 			name:  "lease expired unnoticed",
 			key:   selfKey,
 			setup: func(_ *shard, m *membership) { m.deadline = time.Now() },
-			want:  typedqueue.Stats{Paused: true, Delayed: 1, Postponed: 1},
+			want:  typedqueue.Stats{Paused: true, Held: 1, Postponed: 1},
 		},
 		{
 			name:    "etcd fails before the task",
 			key:     selfKey,
 			etcdErr: errors.New("too many requests"),
-			want:    typedqueue.Stats{Delayed: 1, Postponed: 1},
+			want:    typedqueue.Stats{Held: 1, Postponed: 1},
 		},
 		{
 			name:  "owned by the peer",
@@ -118,7 +120,7 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 			name:  "blocked",
 			key:   selfKey,
 			setup: block,
-			want:  typedqueue.Stats{Delayed: 1, Postponed: 1},
+			want:  typedqueue.Stats{Held: 1, Postponed: 1},
 		},
 		{
 			name:  "blocked and then handed off",
@@ -138,11 +140,9 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// Substitute a queue that does not wait for the informers.
-				var queue typedqueue.RateLimitingQueue[string]
 				kv := clientv3.NewKVFromKVClient(stubKV{err: tt.etcdErr}, nil)
 				c := newTestController(&clientv3.Client{KV: kv})
-				c.shard = newShard(&queue, c.keys, c.priority)
+				c.shard.pauseUntilMember()
 				m := joinAlone(t, c.shard)
 				if tt.setup != nil {
 					tt.setup(c.shard, m)
@@ -155,11 +155,11 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 					}
 					return tt.result
 				}
-				runner := typedqueue.Runner[string]{Queue: &queue, Logger: c.Logger}
+				runner := typedqueue.Runner[string]{Queue: &c.Queue, RetryOnAdd: true, Logger: c.Logger}
 				runner.Process = func(ctx context.Context, key string) error {
 					return c.process(ctx, key, reconcile)
 				}
-				queue.Add(tt.key)
+				c.Queue.Add(tt.key)
 				go runner.Run(t.Context())
 				synctest.Wait()
 				if tt.then != nil {
@@ -168,7 +168,7 @@ func TestOnlyFinishedWorkCountsAsSuccess(t *testing.T) {
 				}
 
 				ignore := cmpopts.IgnoreFields(typedqueue.Stats{}, "Adds", "Completed")
-				if diff := cmp.Diff(tt.want, queue.Stats(), ignore); diff != "" {
+				if diff := cmp.Diff(tt.want, c.Queue.Stats(), ignore); diff != "" {
 					t.Errorf("Stats (-want +got):\n%s", diff)
 				}
 			})
@@ -180,6 +180,7 @@ func TestNoTaskStartsIfLeaseExpiresDuringItsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := clientv3.NewKVFromKVClient(stubKV{latency: time.Minute}, nil)
 		c := newTestController(&clientv3.Client{KV: kv})
+		c.shard.pauseUntilMember()
 		m := joinAlone(t, c.shard)
 		m.deadline = time.Now().Add(time.Second)
 
@@ -294,7 +295,7 @@ func TestFailureToJoinIsLoggedSparingly(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Hour, cancel)
-		if err := c.Run(ctx); !errors.Is(err, context.Canceled) {
+		if err := c.run(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("Run = %v, want %v", err, context.Canceled)
 		}
 		checkOutageLog(t, log.String(), start, 1)
@@ -308,10 +309,72 @@ func TestConcurrentRunFails(t *testing.T) {
 		go c.Run(t.Context(), succeed)
 		synctest.Wait()
 
-		if err := c.Run(t.Context(), succeed); !errors.Is(err, errAlreadyRunning) {
-			t.Errorf("second Run = %v, want %v", err, errAlreadyRunning)
+		if err := c.Run(t.Context(), succeed); !errors.Is(err, errAlreadyStarted) {
+			t.Errorf("second Run = %v, want %v", err, errAlreadyStarted)
 		}
 	})
+}
+
+func TestRunAfterRunFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := newRefusedClient(t)
+		c := newTestController(client)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		c.Run(ctx, succeed)
+
+		if err := c.Run(t.Context(), succeed); !errors.Is(err, errAlreadyStarted) {
+			t.Errorf("second Run = %v, want %v", err, errAlreadyStarted)
+		}
+	})
+}
+
+func TestShutDownStopsRunBeforeInformersSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := newRefusedClient(t)
+		c := newTestController(client)
+		time.AfterFunc(time.Second, c.Queue.ShutDown)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if err := c.Run(ctx, succeed); err != nil {
+			t.Errorf("Run = %v, want nil", err)
+		}
+	})
+}
+
+// A stubInformer is an Informer that is always synced.
+type stubInformer func() error
+
+func (f stubInformer) Run(context.Context) error      { return f() }
+func (stubInformer) WaitSynced(context.Context) error { return nil }
+
+func TestRunStopsHoweverAnInformerStops(t *testing.T) {
+	errBroken := errors.New("broken")
+	tests := []struct {
+		name string
+		run  stubInformer
+		want error
+	}{
+		{name: "error", run: func() error { return errBroken }, want: errBroken},
+		{name: "nil", run: func() error { return nil }, want: errInformerStopped},
+		{name: "Goexit", run: func() error { runtime.Goexit(); return nil }, want: errInformerStopped},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, _ := newRefusedClient(t)
+				c := newTestController(client)
+				c.Informers = []Informer{tt.run}
+
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				if err := c.Run(ctx, succeed); !errors.Is(err, tt.want) {
+					t.Errorf("Run = %v, want %v", err, tt.want)
+				}
+			})
+		})
+	}
 }
 
 func TestInvalidArgumentsPanic(t *testing.T) {
@@ -334,6 +397,8 @@ func TestInvalidArgumentsPanic(t *testing.T) {
 		{func() { run(&Controller[string]{TTL: -1}) }, "negative Controller.TTL"},
 		{func() { run(&Controller[string]{Workers: -1}) }, "negative Controller.Workers"},
 		{func() { run(&Controller[string]{MaxAttempts: -1}) }, "negative Controller.MaxAttempts"},
+		{func() { run(&Controller[string]{RateLimit: rate.NewLimiter(1, 0)}) }, "Controller.RateLimit never grants a token"},
+		{func() { run(&Controller[string]{Informers: []Informer{nil}}) }, "nil informer in Controller.Informers"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.want, func(t *testing.T) {

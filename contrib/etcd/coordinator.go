@@ -17,8 +17,6 @@ import (
 	"go.etcd.io/etcd/client/v3/clientv3util"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/time/rate"
-
-	"example.com/typedqueue"
 )
 
 const (
@@ -32,34 +30,26 @@ const (
 
 var errJoinTimeout = errors.New("etcd: joining took more than half the TTL")
 
-// A coordinator keeps a replica in the group for one call to Controller.Run.
-//
-// It is a typedqueue.Runnable, so that the Runner stops it only after the last
-// task has ended, and tasks can still commit during the grace period.
+// A coordinator keeps a replica in the group for the duration of Controller.Run.
 type coordinator struct {
 	client    *clientv3.Client
 	prefix    string // Prefixes.Members
 	name      string // Controller.Name
 	ttl       time.Duration
 	logger    *slog.Logger
-	informers []typedqueue.Runnable
+	informers []Informer
 	shard     *shard
 
 	// session is the latest session. It is nil once its lease has been revoked.
 	session *concurrency.Session
 }
 
-// WaitSynced returns immediately, because the shard pauses the queue itself.
-func (c *coordinator) WaitSynced(context.Context) error {
-	return nil
-}
-
-// Run joins the group, rejoins whenever membership is lost, and leaves when ctx
+// run joins the group, rejoins whenever membership is lost, and leaves when ctx
 // is done.
-func (c *coordinator) Run(ctx context.Context) error {
+func (c *coordinator) run(ctx context.Context) error {
 	// Take no keys from other members before we can work on them.
-	for _, informer := range c.informers {
-		if err := informer.WaitSynced(ctx); err != nil {
+	for _, inf := range c.informers {
+		if err := inf.WaitSynced(ctx); err != nil {
 			return err
 		}
 	}

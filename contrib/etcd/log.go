@@ -18,6 +18,26 @@ func (c *Controller[V]) logger() *slog.Logger {
 	return cmp.Or(c.Logger, slog.With("queue", c.prefixes.Objects))
 }
 
+// A forwardingHandler passes records to the logger that it returns. It lets
+// NewController give the informers a logger before Controller.Logger is set.
+type forwardingHandler func() *slog.Logger
+
+func (h forwardingHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h().Enabled(ctx, level)
+}
+
+func (h forwardingHandler) Handle(ctx context.Context, record slog.Record) error {
+	return h().Handler().Handle(ctx, record)
+}
+
+func (h forwardingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return h().Handler().WithAttrs(attrs)
+}
+
+func (h forwardingHandler) WithGroup(name string) slog.Handler {
+	return h().Handler().WithGroup(name)
+}
+
 // logIfPostponed logs a sample of the results that are postponements.
 func (c *Controller[V]) logIfPostponed(ctx context.Context, key string, result error) {
 	if _, ok := errors.AsType[*typedqueue.RetryAfterError](result); ok {

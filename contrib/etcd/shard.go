@@ -89,10 +89,18 @@ func newShard(
 		queue:    queue,
 		keys:     keys,
 		priority: priority,
-		resume:   queue.Pause(),
 		held:     typedqueue.SetOf[string](),
 		blocked:  typedqueue.SetOf[string](),
 	}
+}
+
+// pauseUntilMember pauses the queue until the first call to begin, which it must
+// precede. It is separate from newShard so that the queue's fields can be set in
+// between.
+func (s *shard) pauseUntilMember() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.resume = s.queue.Pause()
 }
 
 // acquire marks key, which a worker has dequeued, as held until release. It

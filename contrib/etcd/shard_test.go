@@ -36,7 +36,9 @@ func keyOwnedBy(name string) string {
 func newTestShard() *shard {
 	keys := func() typedqueue.Set[string] { return typedqueue.SetOf(selfKey, peerKey) }
 	priority := func(string) int { return backgroundPriority }
-	return newShard(new(typedqueue.RateLimitingQueue[string]), keys, priority)
+	s := newShard(new(typedqueue.RateLimitingQueue[string]), keys, priority)
+	s.pauseUntilMember()
+	return s
 }
 
 // joinAlone makes s the only member.

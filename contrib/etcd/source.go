@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/typedqueue"
+	"example.com/typedqueue/informer"
 )
 
 const (
@@ -54,7 +55,7 @@ func KeyOf[V any](obj Object[V]) string {
 // A DecodeFunc parses the value of an etcd key. It must not modify value.
 type DecodeFunc[V any] func(value []byte) (V, error)
 
-// Source returns a [typedqueue.Source] for the keys that begin with prefix. It
+// Source returns an [informer.Source] for the keys that begin with prefix. It
 // lists them at one revision and watches from the next, so it misses no change.
 // It resumes after a lost connection, and lists again if etcd has compacted
 // changes that it has not seen.
@@ -64,7 +65,7 @@ type DecodeFunc[V any] func(value []byte) (V, error)
 // key function must be [KeyOf].
 //
 // Source panics if client or decode is nil, or if prefix is empty.
-func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) typedqueue.Source[Object[V]] {
+func Source[V any](client *clientv3.Client, prefix string, decode DecodeFunc[V]) informer.Source[Object[V]] {
 	switch {
 	case client == nil:
 		panic("typedqueue: nil client")
@@ -84,8 +85,8 @@ type source[V any] struct {
 	unreachable atomic.Bool // the latest ping failed
 }
 
-// run implements typedqueue.Source.
-func (s *source[V]) run(ctx context.Context, sink typedqueue.Sink[Object[V]]) error {
+// run implements informer.Source.
+func (s *source[V]) run(ctx context.Context, sink informer.Sink[Object[V]]) error {
 	for {
 		if err := s.waitReachable(ctx); err != nil {
 			return typedqueue.RetryAfter(retryInterval, err)
@@ -106,7 +107,7 @@ func (s *source[V]) waitReachable(ctx context.Context) error {
 	return err
 }
 
-func (s *source[V]) listAndWatch(ctx context.Context, sink typedqueue.Sink[Object[V]]) error {
+func (s *source[V]) listAndWatch(ctx context.Context, sink informer.Sink[Object[V]]) error {
 	objs, revision, err := s.list(ctx)
 	if err != nil {
 		return fmt.Errorf("etcd: list %q: %w", s.prefix, err)
@@ -131,7 +132,7 @@ func (s *source[V]) listAndWatch(ctx context.Context, sink typedqueue.Sink[Objec
 
 // reportDeletion deletes by key if it can, because etcd sends no value with a
 // deletion and handlers may need the last one.
-func reportDeletion[V any](sink typedqueue.Sink[Object[V]], obj Object[V]) {
+func reportDeletion[V any](sink informer.Sink[Object[V]], obj Object[V]) {
 	if s, ok := sink.(interface{ DeleteKey(string) }); ok {
 		s.DeleteKey(obj.Key)
 		return
