@@ -14,6 +14,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/etcd"
+	"example.com/typedqueue/informer"
 )
 
 // Replica a gains a key whose object and effect were created while one of its
@@ -217,6 +218,65 @@ func TestCommitSucceedsDuringGracePeriod(t *testing.T) {
 	}
 }
 
+func TestChangeEndsBackoff(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	c.putObjects(1, "old")
+	r := newReplica(t, c.client, "a")
+	r.Queue.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[string](time.Hour, time.Hour)
+	r.start(t, func(ctx context.Context, task *task) error {
+		if task.Object.Value == "old" {
+			return errors.New("out of stock")
+		}
+		return writeEffect(ctx, task)
+	})
+	waitFor(t, "failing keys", 1, func() int { return r.Queue.Stats().Failing })
+
+	c.putObjects(1, "new")
+	c.waitReconciled()
+}
+
+func TestReplicaOutlastsItsTasksAfterInformerFails(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	c.putObjects(1, "old")
+
+	errBroken := errors.New("broken")
+	broken, breakSource := context.WithCancel(t.Context())
+	source := func(_ context.Context, sink informer.Sink[object]) error {
+		sink.Replace(nil)
+		<-broken.Done()
+		return typedqueue.Terminal(errBroken)
+	}
+	extra := informer.New(etcd.KeyOf[string], source)
+	r := newReplica(t, c.client, "a")
+	r.Informers = []etcd.Informer{extra}
+	extra.Logger = r.Logger
+
+	reconcile, nextTask := manualTasks(t)
+	result := make(chan error, 1)
+	go func() { result <- r.Run(t.Context(), reconcile) }()
+	task := nextTask()
+	breakSource()
+	receive(t, "the task to be canceled", task.ctx.Done())
+
+	// Until the task ends, the cache is kept up to date and commits succeed.
+	c.put(prefixes.Objects+"another", "x")
+	waitFor(t, "cached objects", 2, r.Objects.Store().Len)
+	if err := writeEffect(t.Context(), task.task); err != nil {
+		t.Errorf("Commit = %v, want nil", err)
+	}
+	task.result <- nil
+
+	if err := receive(t, "Run to return", result); !errors.Is(err, errBroken) {
+		t.Errorf("Run = %v, want %v", err, errBroken)
+	}
+	if got := c.list(prefixes.Members); len(got) != 0 {
+		t.Errorf("members = %v, want none", got)
+	}
+	r.log.waitFor("etcd: informer failed")
+}
+
 func TestOrphanedAndMissingEffectsAreRepaired(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
@@ -257,30 +317,30 @@ func TestMalformedObjectIsDiscardedUntilItChanges(t *testing.T) {
 }
 
 // This test is not parallel, because it inspects all goroutines.
-func TestRunCleansUpAndCanBeCalledAgain(t *testing.T) {
+func TestRunCleansUp(t *testing.T) {
 	c := startCluster(t)
 	client := v3client.New(c.server.Server) // has no gRPC connection
 	defer client.Close()
-	r := newReplica(t, client, "a")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
 	runs := []struct {
 		name string
 		ctx  context.Context
-		stop func()
+		stop func(*replica)
 		want error
 	}{
-		{name: "cancel", ctx: ctx, stop: cancel, want: context.Canceled},
-		{name: "ShutDown", ctx: t.Context(), stop: r.Queue.ShutDown, want: nil},
+		{name: "cancel", ctx: ctx, stop: func(*replica) { cancel() }, want: context.Canceled},
+		{name: "ShutDown", ctx: t.Context(), stop: func(r *replica) { r.Queue.ShutDown() }, want: nil},
 	}
 	for _, run := range runs {
 		c.putObjects(10, run.name)
+		r := newReplica(t, client, "a")
 		result := make(chan error, 1)
 		go func() { result <- r.Run(run.ctx, writeEffect) }()
 		c.waitReconciled()
 
-		run.stop()
+		run.stop(r)
 		if err := receive(t, "Run to return", result); !errors.Is(err, run.want) {
 			t.Errorf("after %s: Run = %v, want %v", run.name, err, run.want)
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -104,29 +106,31 @@ func TestGroupSurvivesRandomChurn(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	reconcile := exclusive(t, writeEffect)
-	var replicas []*replica
-	networks := make(map[*replica]*proxy)
-	running := make(map[*replica]bool)
-	for _, name := range []string{"a", "b", "c", "d"} {
-		client, network := c.newProxiedClient()
-		r := newReplica(t, client, name)
-		replicas = append(replicas, r)
-		networks[r] = network
+	names := []string{"a", "b", "c", "d"}
+	clients := make(map[string]*clientv3.Client)
+	networks := make(map[string]*proxy)
+	for _, name := range names {
+		clients[name], networks[name] = c.newProxiedClient()
+	}
+
+	running := make(map[string]*replica)
+	start := func(name string) {
+		running[name] = newReplica(t, clients[name], name)
+		running[name].start(t, reconcile)
 	}
 
 	random := newRandom(t)
 	for range *rounds {
-		r := replicas[random.IntN(len(replicas))]
-		networks[r].connect(c.addr())
+		name := names[random.IntN(len(names))]
+		networks[name].connect(c.addr())
 		switch {
-		case !running[r]:
-			r.start(t, reconcile)
-			running[r] = true
+		case running[name] == nil:
+			start(name)
 		case random.IntN(2) == 0:
-			r.stop()
-			running[r] = false
+			running[name].stop()
+			delete(running, name)
 		case random.IntN(2) == 0:
-			networks[r].disconnect()
+			networks[name].disconnect()
 		}
 
 		if random.IntN(8) == 0 {
@@ -139,12 +143,12 @@ func TestGroupSurvivesRandomChurn(t *testing.T) {
 		}
 	}
 
-	for _, r := range replicas {
-		networks[r].connect(c.addr())
-		if !running[r] {
-			r.start(t, reconcile)
+	for _, name := range names {
+		networks[name].connect(c.addr())
+		if running[name] == nil {
+			start(name)
 		}
 	}
-	waitForGroup(t, replicas...)
+	waitForGroup(t, slices.Collect(maps.Values(running))...)
 	c.waitReconciled()
 }

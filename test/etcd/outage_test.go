@@ -43,7 +43,7 @@ func TestBlockedKeysAreVisible(t *testing.T) {
 		}
 	}
 	waitFor(t, "Stats", etcd.Stats{Members: 2, Owned: owned, Blocked: owned}, r.Stats)
-	waitForMetrics(t, registry, map[string]float64{"workqueue_delayed": float64(owned)})
+	waitForMetrics(t, registry, map[string]float64{"workqueue_held": float64(owned)})
 	const want = `waiting for a handoff from member "crashed"`
 	if got := html.UnescapeString(render(t, &page)); !strings.Contains(got, want) {
 		t.Errorf("page lacks %q:\n%s", want, got)
@@ -51,7 +51,7 @@ func TestBlockedKeysAreVisible(t *testing.T) {
 
 	c.delete(prefixes.Members + "crashed")
 	c.waitReconciled()
-	waitForMetrics(t, registry, map[string]float64{"workqueue_delayed": 0})
+	waitForMetrics(t, registry, map[string]float64{"workqueue_held": 0})
 	r.stop()
 	r.log.checkNoWarnings()
 }

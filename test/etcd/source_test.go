@@ -13,6 +13,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/etcd"
+	"example.com/typedqueue/informer"
 )
 
 type object = etcd.Object[string]
@@ -40,21 +41,21 @@ type mirror struct {
 func startMirror(t *testing.T, client *clientv3.Client) *mirror {
 	m := new(mirror)
 	source := etcd.Source(client, prefixes.Objects, decode)
-	counted := func(ctx context.Context, sink typedqueue.Sink[object]) error {
+	counted := func(ctx context.Context, sink informer.Sink[object]) error {
 		return source(ctx, countingSink{Sink: sink, lists: &m.lists})
 	}
 
-	informer := typedqueue.NewInformer(etcd.KeyOf[string], counted)
-	informer.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
-	informer.AddHandler(typedqueue.Handler[string, object]{
+	inf := informer.New(etcd.KeyOf[string], counted)
+	inf.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	inf.AddHandler(informer.Handler[string, object]{
 		OnUpdate: func(key string, old, new object) {
 			if new.Revision < old.Revision {
 				t.Errorf("%q went back from revision %d to %d", key, old.Revision, new.Revision)
 			}
 		},
 	})
-	m.store = informer.Store()
-	runInBackground(t, informer.Run)
+	m.store = inf.Store()
+	runInBackground(t, inf.Run)
 	return m
 }
 
@@ -68,7 +69,7 @@ func (m *mirror) waitInSync(c *cluster) {
 
 // A countingSink counts the calls to Replace.
 type countingSink struct {
-	typedqueue.Sink[object]
+	informer.Sink[object]
 	lists *atomic.Int64
 }
 
@@ -112,12 +113,12 @@ func TestHandlersSeeLastValueOfDeletedObject(t *testing.T) {
 	c := startCluster(t)
 	c.put(prefixes.Objects+"key", "last")
 	deleted := make(chan object, 1)
-	informer := typedqueue.NewInformer(etcd.KeyOf[string], etcd.Source(c.client, prefixes.Objects, decode))
-	informer.AddHandler(typedqueue.Handler[string, object]{
+	inf := informer.New(etcd.KeyOf[string], etcd.Source(c.client, prefixes.Objects, decode))
+	inf.AddHandler(informer.Handler[string, object]{
 		OnDelete: func(_ string, last object) { deleted <- last },
 	})
-	runInBackground(t, informer.Run)
-	waitFor(t, "stored objects", 1, informer.Store().Len)
+	runInBackground(t, inf.Run)
+	waitFor(t, "stored objects", 1, inf.Store().Len)
 
 	c.delete(prefixes.Objects + "key")
 	if got, want := receive(t, "the deletion", deleted).Value, "last"; got != want {
