@@ -1,0 +1,108 @@
+package typedqueue
+
+import (
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue/internal/check"
+)
+
+func TestQueueCreatesOneTimerOnDemand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[int]
+		q.AddAfter(0, 0)
+		if q.scheduled != nil {
+			t.Error("queue has a schedule before it has a deadline")
+		}
+
+		q.AddAfter(0, time.Hour)
+		first := q.scheduled.due.timer
+		for i := range 100 {
+			q.AddAfter(i, time.Minute-time.Duration(i))
+		}
+		if q.scheduled.due.timer != first {
+			t.Error("queue created a second timer")
+		}
+
+		q.ShutDown()
+		if first.Stop() {
+			t.Error("timer is still running after ShutDown")
+		}
+	})
+}
+
+func TestTimerStopsWhenNoDeadlineRemains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.AddAfter("a", time.Second)
+		q.AddAfter("b", time.Hour)
+		q.Cancel("a")
+		q.Cancel("b")
+
+		if q.scheduled.due.timer.Stop() {
+			t.Error("timer is still running")
+		}
+	})
+}
+
+func TestTimerThatFiresInVainServesNextDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[string]
+		q.AddAfter("canceled", time.Second)
+		q.AddAfter("a", time.Hour)
+		q.Cancel("canceled")
+		checkTimeline(t, &q, dequeued{Item: "a", At: time.Hour})
+	})
+}
+
+// The owner of a timerHeap releases its lock between two calls to expire.
+func TestTimerExpiresSimultaneousDeadlinesInBatches(t *testing.T) {
+	const numKeys = 2*maxExpirations + 1
+	synctest.Test(t, func(t *testing.T) {
+		fired := make(chan struct{}, 1)
+		h := newTimerHeap[int](func() { fired <- struct{}{} })
+		for key := range numKeys {
+			h.set(key, now().add(time.Second))
+		}
+
+		var expired []int
+		for _, want := range []int{maxExpirations, 2 * maxExpirations, numKeys} {
+			<-fired
+			h.expire(func(key int) { expired = append(expired, key) })
+			check.Equal(t, "expired keys", expired, numberedItems(want))
+		}
+		check.Equal(t, "time of last batch", check.Elapsed(), time.Second)
+	})
+}
+
+func TestScheduledItemBecomesReadyAtomically(t *testing.T) {
+	const numItems = 100
+	synctest.Test(t, func(t *testing.T) {
+		var q DelayingQueue[int]
+		for i := range numItems {
+			q.AddAfter(i, time.Duration(i+1)*time.Second)
+		}
+
+		for range numItems {
+			time.Sleep(time.Second) // wakes together with the queue's timer
+			for range 20 {
+				if s := q.Stats(); s.Ready+s.Scheduled != numItems {
+					t.Fatalf("Ready + Scheduled = %d + %d, want %d", s.Ready, s.Scheduled, numItems)
+				}
+			}
+		}
+	})
+}
+
+func TestScheduledAdditionSurvivesGarbageCollection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.AfterFunc(time.Minute, runtime.GC)
+		q := new(DelayingQueue[string])
+		q.AddAfter("a", time.Hour)
+
+		item, _ := q.Get() // the last use of q
+		check.Equal(t, "item", item, "a")
+	})
+}
