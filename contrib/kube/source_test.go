@@ -173,6 +173,53 @@ func TestSourceReportsEveryChange(t *testing.T) {
 	}
 }
 
+// The fake server never ends a watch, and here it also stops reporting changes.
+func TestSourceRelistsAfterSilentWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeServer(t, newPod("a", "node1"))
+		pods := newPodInformer(server)
+		recorder := recordPods(pods)
+		go pods.Run(t.Context())
+		recorder.take() // the initial list
+
+		server.ModifyDropWatch(newPod("a", "node2"))
+		advance(15 * time.Minute)
+
+		got, err := recorder.take()
+		checkEqual(t, "events", got, []podEvent{
+			{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"},
+		})
+		if want := "has not ended after 15m"; !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("source error = %v, want %q", err, want)
+		}
+	})
+}
+
+// A punctualServer ends each watch at its timeout, as an API server does.
+type punctualServer struct{ fakeServer }
+
+func (s punctualServer) Watch(options metav1.ListOptions) (watch.Interface, error) {
+	w, err := s.fakeServer.Watch(options)
+	if err == nil {
+		time.AfterFunc(time.Duration(*options.TimeoutSeconds)*time.Second, w.Stop)
+	}
+	return w, err
+}
+
+func TestSourceKeepsWatchingWhenNothingChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pods := newPodInformer(punctualServer{fakeServer: newFakeServer(t, newPod("a", "node1"))})
+		recorder := recordPods(pods)
+		go pods.Run(t.Context())
+
+		advance(24 * time.Hour)
+
+		if _, err := recorder.take(); err != nil {
+			t.Errorf("source error = %v, want nil", err)
+		}
+	})
+}
+
 func TestSourceListsAtTheStartOfEachCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeServer(t, newPod("a", "node1"))
