@@ -1,0 +1,309 @@
+package differential
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/time/rate"
+	"k8s.io/client-go/util/workqueue"
+
+	"example.com/typedqueue"
+)
+
+// Each test in this file is a row of contrib/kube/DIFFERENCES.md about the work
+// queues or the FIFOs. It checks the outcome with both libraries.
+
+// both holds one value for each library.
+type both[T any] struct {
+	clientGo, ours T
+}
+
+// checkBoth runs scenario on a new subject of each library, in separate bubbles,
+// and checks the results.
+func checkBoth[S, R any](t *testing.T, newSubject both[func() S], want both[R], scenario func(S) R) {
+	t.Helper()
+	run := func(library string, newSubject func() S, want R) {
+		synctest.Test(t, func(t *testing.T) {
+			if diff := cmp.Diff(want, scenario(newSubject())); diff != "" {
+				t.Errorf("result with %s (-want +got):\n%s", library, diff)
+			}
+		})
+	}
+	run("client-go", newSubject.clientGo, want.clientGo)
+	run("typedqueue", newSubject.ours, want.ours)
+}
+
+var workQueues = both[func() queue]{clientGo: newClientGoQueue, ours: newOurQueue}
+
+// countAttempts returns how many items q delivers within the next minute. It
+// shuts q down.
+func countAttempts(q queue) (n int) {
+	time.AfterFunc(time.Minute, q.ShutDown)
+	for {
+		item, shutdown := q.Get()
+		if shutdown {
+			return n
+		}
+		n++
+		q.Done(item)
+	}
+}
+
+func TestUnmatchedDoneIsIgnored(t *testing.T) {
+	wantLen := both[int]{clientGo: 2, ours: 1}
+	checkBoth(t, workQueues, wantLen, func(q queue) int {
+		defer q.ShutDown()
+		q.Add(1)
+		q.Done(1)
+		return q.Len()
+	})
+}
+
+func TestShutDownWithDrainWaitsForReadyItems(t *testing.T) {
+	wantWait := both[time.Duration]{clientGo: 0, ours: time.Minute}
+	checkBoth(t, workQueues, wantWait, func(q queue) time.Duration {
+		q.Add(1)
+		time.AfterFunc(time.Minute, func() {
+			q.Get()
+			q.Done(1)
+		})
+
+		start := time.Now()
+		q.ShutDownWithDrain()
+		return time.Since(start)
+	})
+}
+
+func TestAddSatisfiesARetry(t *testing.T) {
+	wantAttempts := both[int]{clientGo: 2, ours: 1}
+	checkBoth(t, workQueues, wantAttempts, func(q queue) int {
+		q.AddRateLimited(1)
+		q.Add(1)
+		return countAttempts(q)
+	})
+	checkBoth(t, workQueues, wantAttempts, func(q queue) int {
+		q.Add(1)
+		q.AddRateLimited(1)
+		return countAttempts(q)
+	})
+}
+
+func TestRetryDoesNotCancelAScheduledAddition(t *testing.T) {
+	wantAttempts := both[int]{clientGo: 1, ours: 2}
+	checkBoth(t, workQueues, wantAttempts, func(q queue) int {
+		q.AddRateLimited(1)
+		q.AddAfter(1, 2*baseBackoff)
+		return countAttempts(q)
+	})
+}
+
+func TestLimiterIsNotChargedAfterShutDown(t *testing.T) {
+	wantFailures := both[int]{clientGo: 1, ours: 0}
+	checkBoth(t, workQueues, wantFailures, func(q queue) int {
+		q.ShutDown()
+		q.AddRateLimited(1)
+		return q.NumRequeues(1)
+	})
+}
+
+type limiter = workqueue.TypedRateLimiter[int]
+
+func TestDefaultControllerLimiterIsCapped(t *testing.T) {
+	limiters := both[func() limiter]{
+		clientGo: workqueue.DefaultTypedControllerRateLimiter[int],
+		ours:     func() limiter { return typedqueue.NewDefaultControllerRateLimiter[int]() },
+	}
+	wantLongest := both[time.Duration]{clientGo: 9990 * time.Second, ours: 1000 * time.Second}
+	checkBoth(t, limiters, wantLongest, func(l limiter) (longest time.Duration) {
+		for item := range 100_000 {
+			longest = max(longest, l.When(item))
+		}
+		return longest
+	})
+}
+
+func TestBucketWithoutBurstIsRejected(t *testing.T) {
+	bucket := rate.NewLimiter(1, 0)
+
+	clientGo := workqueue.TypedBucketRateLimiter[int]{Limiter: bucket}
+	if got := clientGo.When(1); got != rate.InfDuration {
+		t.Errorf("client-go's When() = %v, want %v", got, rate.InfDuration)
+	}
+
+	defer func() {
+		if recover() == nil {
+			t.Error("NewBucketRateLimiter did not panic")
+		}
+	}()
+	typedqueue.NewBucketRateLimiter[int](bucket)
+}
+
+var fifos = both[func() fifo]{clientGo: newClientGoFIFO, ours: newOurFIFO}
+
+func deltaFIFOs(opts fifoOptions) both[func() fifo] {
+	return both[func() fifo]{
+		clientGo: func() fifo { return newClientGoDeltaFIFO(opts) },
+		ours:     func() fifo { return newOurDeltaFIFO(opts) },
+	}
+}
+
+// checkAllFIFOs calls checkBoth for the FIFOs and for the DeltaFIFOs.
+func checkAllFIFOs[R any](t *testing.T, want both[R], scenario func(fifo) R) {
+	t.Run("FIFO", func(t *testing.T) { checkBoth(t, fifos, want, scenario) })
+	t.Run("DeltaFIFO", func(t *testing.T) {
+		checkBoth(t, deltaFIFOs(fifoOptions{knownObjects: true}), want, scenario)
+	})
+}
+
+var objA, objB = object{Key: "a"}, object{Key: "b"}
+
+// popKeys pops until q is empty, and returns the keys.
+func popKeys(q fifo) (keys []string) {
+	for _, d := range popAll(q) {
+		keys = append(keys, d.Key)
+	}
+	return keys
+}
+
+func TestFailedPopIsRetried(t *testing.T) {
+	want := both[[]string]{clientGo: nil, ours: []string{"a"}}
+	checkAllFIFOs(t, want, func(q fifo) []string {
+		q.Add(objA)
+		q.tryPop(func(delivery) error { return errors.New("failed") })
+		time.Sleep(time.Minute)
+		return popKeys(q)
+	})
+}
+
+func TestKeyWrittenDuringItsPopIsEnqueuedAfterward(t *testing.T) {
+	want := both[[]string]{clientGo: []string{"a", "b"}, ours: []string{"b", "a"}}
+	checkAllFIFOs(t, want, func(q fifo) []string {
+		q.Add(objA)
+		q.tryPop(func(delivery) error {
+			q.duringPop(func() { q.Add(objA) })
+			q.duringPop(func() { q.Add(objB) })
+			return nil
+		})
+		return popKeys(q)
+	})
+}
+
+func TestResyncSkipsTheKeyBeingPopped(t *testing.T) {
+	want := both[[]string]{clientGo: []string{"a"}, ours: nil}
+	checkBoth(t, deltaFIFOs(fifoOptions{knownObjects: true}), want, func(q fifo) []string {
+		q.Add(objA)
+		pop(q)
+		q.Update(objA)
+		q.tryPop(func(delivery) error {
+			q.duringPop(q.Resync)
+			return nil
+		})
+		return popKeys(q)
+	})
+}
+
+func TestAddAfterShutDownIsRejected(t *testing.T) {
+	want := both[[]string]{clientGo: []string{"a"}, ours: nil}
+	checkAllFIFOs(t, want, func(q fifo) []string {
+		q.ShutDown()
+		q.Add(objA)
+		return popKeys(q)
+	})
+}
+
+func TestDeletingAnUnknownObjectDoesNotSync(t *testing.T) {
+	wantSynced := both[bool]{clientGo: true, ours: false}
+	checkAllFIFOs(t, wantSynced, func(q fifo) bool {
+		q.Delete(objA)
+		return q.HasSynced()
+	})
+}
+
+func TestDeletedKeyLosesItsPosition(t *testing.T) {
+	want := both[[]string]{clientGo: []string{"a", "b"}, ours: []string{"b", "a"}}
+	checkBoth(t, fifos, want, func(q fifo) []string {
+		q.Add(objA)
+		q.Add(objB)
+		q.Delete(objA)
+		q.Add(objA)
+		return popKeys(q)
+	})
+}
+
+func TestFIFOReplaceKeepsTheOrderOfItsList(t *testing.T) {
+	var keys []string
+	var objs []object
+	for i := range 100 {
+		keys = append(keys, strconv.Itoa(i))
+		objs = append(objs, object{Key: keys[i]})
+	}
+
+	wantInOrder := both[bool]{clientGo: false, ours: true}
+	checkBoth(t, fifos, wantInOrder, func(q fifo) bool {
+		q.Replace(objs)
+		return slices.Equal(popKeys(q), keys)
+	})
+}
+
+func TestFIFOSyncsWhenItsInitialListIsRemoved(t *testing.T) {
+	wantSynced := both[bool]{clientGo: false, ours: true}
+	checkBoth(t, fifos, wantSynced, func(q fifo) bool {
+		q.Replace([]object{objA})
+		q.Delete(objA)
+		return q.HasSynced()
+	})
+	checkBoth(t, fifos, wantSynced, func(q fifo) bool {
+		q.Replace([]object{objA})
+		q.Replace([]object{objB})
+		return q.HasSynced()
+	})
+}
+
+func TestDeltaFIFOSyncsOnlyAfterTheLastCallback(t *testing.T) {
+	wantSynced := both[bool]{clientGo: true, ours: false}
+	checkBoth(t, deltaFIFOs(fifoOptions{}), wantSynced, func(q fifo) (synced bool) {
+		q.Replace([]object{objA})
+		q.tryPop(func(delivery) error {
+			select {
+			case <-q.Synced():
+				synced = true
+			default:
+			}
+			return nil
+		})
+		return synced
+	})
+}
+
+func TestReplaceIsNotASync(t *testing.T) {
+	want := both[typedqueue.DeltaType]{clientGo: typedqueue.Sync, ours: typedqueue.Replaced}
+	checkBoth(t, deltaFIFOs(fifoOptions{replaceSyncs: true}), want, func(q fifo) typedqueue.DeltaType {
+		q.Replace([]object{objA})
+		return pop(q).Deltas.Newest().Type
+	})
+}
+
+func TestDeletionIsRecordedWithoutKnownObjects(t *testing.T) {
+	want := both[[]string]{clientGo: nil, ours: []string{"a"}}
+	checkBoth(t, deltaFIFOs(fifoOptions{}), want, func(q fifo) []string {
+		q.Add(objA)
+		pop(q)
+		q.Delete(objA)
+		return popKeys(q)
+	})
+}
+
+func TestKeyIsComputedAfterTransform(t *testing.T) {
+	opts := fifoOptions{transform: func(object) object { return object{Key: "same"} }}
+	wantDeliveries := both[int]{clientGo: 2, ours: 1}
+	checkBoth(t, deltaFIFOs(opts), wantDeliveries, func(q fifo) int {
+		q.Add(objA)
+		q.Add(objB)
+		return len(popAll(q))
+	})
+}
