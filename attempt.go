@@ -175,7 +175,9 @@ const discardCooldown = time.Second
 func (r *retries[T]) discard(item T, notBefore instant) {
 	r.stats.Discarded++
 	if r.q.phase == phaseOpen {
-		r.setHold(item, firmHold(max(notBefore, now().add(discardCooldown))))
+		h := firmHold(max(notBefore, now().add(discardCooldown)))
+		h.end = max(h.end, r.holdOf(item).end) // the worker may have called AddRateLimited
+		r.setHold(item, h)
 	}
 	r.forget(item)
 }

@@ -411,6 +411,21 @@ func TestDiscardedItemCoolsDownBeforeNextAttempt(t *testing.T) {
 	}
 }
 
+func TestDiscardDoesNotShortenBackoffOfAddRateLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[string]{latency: 2 * time.Second, results: []error{Terminal(errTest)}}
+		r := newTestRunner[string]()
+		r.Queue.Limiter = fixedBackoff[string](10 * time.Second)
+		r.RetryOnAdd = true
+		r.Process = backend.call
+		r.Queue.Add("a")
+		time.AfterFunc(time.Second, func() { r.Queue.AddRateLimited("a") })
+
+		runToSuccess(t, r)
+		check.Equal(t, "call times", backend.starts, atSeconds(0, 11))
+	})
+}
+
 func TestAddDuringDiscardedAttemptWaitsForBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := fakeBackend[string]{latency: 2 * time.Second, results: []error{Terminal(errTest)}}
