@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,15 @@ const (
 	// The timeout is less than a minute because an Informer logs a warning when a
 	// list takes a minute.
 	outagePingTimeout = 55 * time.Second
+
+	// maxSilence is how long a watch may deliver nothing before it is replaced.
+	// By default, etcd reports the progress of a quiet watch at least every 22
+	// minutes. A shorter limit would preempt those reports, without which the
+	// watch falls behind compaction.
+	maxSilence = 25 * time.Minute
+
+	// confirmTimeout is how long etcd may take to confirm a new watch.
+	confirmTimeout = time.Minute
 )
 
 // An Object is an etcd key with its decoded value.
@@ -59,6 +69,10 @@ type DecodeFunc[V any] func(value []byte) (V, error)
 // lists them at one revision and watches from the next, so it misses no change.
 // It resumes after a lost connection, and lists again if etcd has compacted
 // changes that it has not seen.
+//
+// A client made with [ClientConfig] detects a dead connection within seconds.
+// With any client, a watch that has been silent for 25 minutes is replaced. If
+// etcd does not confirm a watch within a minute, the Source fails.
 //
 // A value that decode rejects yields an Object with Err set. For a deletion, an
 // Informer's handlers receive the last version that it stored. The Informer's
@@ -183,7 +197,12 @@ func (s *source[V]) object(kv *mvccpb.KeyValue) Object[V] {
 	return obj
 }
 
-var errWatchClosed = errors.New("closed by the client")
+// Reasons why a watch ends.
+var (
+	errWatchClosed      = errors.New("closed by the client")
+	errWatchSilent      = errors.New("silent for too long")
+	errWatchUnconfirmed = errors.New("not confirmed by etcd")
+)
 
 // A watcher delivers each change under a prefix exactly once, in order.
 type watcher struct {
@@ -197,7 +216,10 @@ type watcher struct {
 // error that run returns is never nil.
 func (w *watcher) run(ctx context.Context, handle func([]*clientv3.Event)) error {
 	for {
-		if err := w.watch(ctx, handle); !errors.Is(err, rpctypes.ErrNoLeader) {
+		// Silence is not a failure: etcd reports no progress while nothing at all
+		// is written. The next watch finds out whether etcd still responds.
+		err := w.watch(ctx, handle)
+		if !errors.Is(err, rpctypes.ErrNoLeader) && !errors.Is(err, errWatchSilent) {
 			return fmt.Errorf("etcd: watch %q: %w", w.prefix, err)
 		}
 		select {
@@ -208,17 +230,27 @@ func (w *watcher) run(ctx context.Context, handle func([]*clientv3.Event)) error
 	}
 }
 
-// watch is like run but also returns if the server loses its leader.
+// watch is like run but also returns if the server loses its leader or the watch
+// falls silent.
 func (w *watcher) watch(ctx context.Context, handle func([]*clientv3.Event)) error {
 	// Without WithRequireLeader, a partitioned server would just fall silent.
-	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(clientv3.WithRequireLeader(ctx))
+	defer cancel(nil)
+
+	unconfirmed := time.AfterFunc(confirmTimeout, func() { cancel(errWatchUnconfirmed) })
+	defer unconfirmed.Stop()
+	silent := time.AfterFunc(maxSilence, func() { cancel(errWatchSilent) })
+	defer silent.Stop()
 
 	responses := w.client.Watch(ctx, w.prefix,
 		clientv3.WithPrefix(),
 		clientv3.WithRev(w.revision+1),
+		clientv3.WithCreatedNotify(),
 		clientv3.WithProgressNotify())
 	for resp := range responses {
+		unconfirmed.Stop()
+		silent.Reset(maxSilence)
+
 		if err := resp.Err(); err != nil {
 			return err
 		}
@@ -235,5 +267,5 @@ func (w *watcher) watch(ctx context.Context, handle func([]*clientv3.Event)) err
 			w.revision = events[len(events)-1].Kv.ModRevision
 		}
 	}
-	return errWatchClosed
+	return cmp.Or(context.Cause(ctx), errWatchClosed)
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -19,6 +20,7 @@ type proxy struct {
 	target string
 	ctx    context.Context // done while the proxy is disconnected
 	cancel context.CancelFunc
+	silent *atomic.Bool // shared by the connections since the last silence
 }
 
 // newProxy returns a disconnected proxy that listens until the test ends.
@@ -28,7 +30,7 @@ func newProxy(t *testing.T) *proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &proxy{listener: listener}
+	p := &proxy{listener: listener, silent: new(atomic.Bool)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.disconnect()
 
@@ -62,6 +64,16 @@ func (p *proxy) disconnect() {
 	p.cancel()
 }
 
+// silence makes the current connections drop all data but stay open, as a
+// firewall does that has forgotten them. New connections work.
+func (p *proxy) silence() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.silent.Store(true)
+	p.silent = new(atomic.Bool)
+}
+
 func (p *proxy) serve() {
 	for {
 		conn, err := p.listener.Accept()
@@ -69,13 +81,13 @@ func (p *proxy) serve() {
 			return
 		}
 		p.mu.Lock()
-		go forward(p.ctx, conn, p.target)
+		go forward(p.ctx, conn, p.target, p.silent)
 		p.mu.Unlock()
 	}
 }
 
 // forward copies between conn and target until either closes or ctx is done.
-func forward(ctx context.Context, conn net.Conn, target string) {
+func forward(ctx context.Context, conn net.Conn, target string, silent *atomic.Bool) {
 	defer conn.Close()
 	upstream, err := new(net.Dialer).DialContext(ctx, "tcp", target)
 	if err != nil {
@@ -86,23 +98,28 @@ func forward(ctx context.Context, conn net.Conn, target string) {
 	ctx, cancel := context.WithCancel(ctx)
 	relay := func(dst, src net.Conn) {
 		defer cancel()
-		io.Copy(contextWriter{ctx: ctx, w: dst}, src)
+		io.Copy(relayWriter{ctx: ctx, silent: silent, w: dst}, src)
 	}
 	go relay(upstream, conn)
 	go relay(conn, upstream)
 	<-ctx.Done()
 }
 
-// A contextWriter fails once ctx is done, so that no data slips through between
-// disconnect and the closing of the connection.
-type contextWriter struct {
-	ctx context.Context
-	w   io.Writer
+// A relayWriter fails once ctx is done, so that no data slips through between
+// disconnect and the closing of the connection. While silent is set, it drops
+// the data.
+type relayWriter struct {
+	ctx    context.Context
+	silent *atomic.Bool
+	w      io.Writer
 }
 
-func (w contextWriter) Write(p []byte) (int, error) {
+func (w relayWriter) Write(p []byte) (int, error) {
 	if err := w.ctx.Err(); err != nil {
 		return 0, err
+	}
+	if w.silent.Load() {
+		return len(p), nil
 	}
 	return w.w.Write(p)
 }

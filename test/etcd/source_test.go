@@ -108,6 +108,24 @@ func TestSourceRelistsOnlyAfterCompaction(t *testing.T) {
 	}
 }
 
+func TestSourceRecoversFromSilentConnection(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	c.putObjects(1, "listed")
+	client, network := c.newProxiedClient()
+	m := startMirror(t, client)
+	m.waitInSync(c)
+	c.putObjects(1, "watched")
+	m.waitInSync(c)
+
+	network.silence()
+	c.putObjects(1, "missed")
+	m.waitInSync(c)
+	if got := m.lists.Load(); got != 1 {
+		t.Errorf("lists = %d, want 1", got)
+	}
+}
+
 func TestHandlersSeeLastValueOfDeletedObject(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
