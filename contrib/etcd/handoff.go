@@ -22,9 +22,9 @@ import (
 // at the same time. An epoch is a period in which no member joins or leaves.
 // Within an epoch, every key has exactly one owner.
 //
-// A member holds a key while it runs a task for the key. The member's record
+// A member claims a key while it runs a task for the key. The member's record
 // contains a report: the revision that the member has seen, and the keys that it
-// still holds although it no longer owns them.
+// still claims although it no longer owns them.
 //
 // A member may acquire a key if it owns the key in the latest epoch it knows,
 // and every other member meets two conditions:
@@ -32,10 +32,10 @@ import (
 //  1. Its latest report does not list the key.
 //  2. It has not owned the key in the epoch of that report or any later one.
 //
-// Therefore two members never hold the same key. Suppose that members A and B
-// both held a key. They must have acquired the key in different epochs; say that
-// B's epoch was the later. Consider the latest report of A that B knew. If A
-// acquired the key before that report, then either the report lists the key,
+// Therefore two members never claim the same key. Suppose that members A and B
+// both claimed a key. They must have acquired the key in different epochs; say
+// that B's epoch was the later. Consider the latest report of A that B knew. If
+// A acquired the key before that report, then either the report lists the key,
 // contrary to condition 1, or A still owned the key, contrary to condition 2. If
 // A acquired the key after the report, then A owned the key in the report's
 // epoch or a later epoch, again contrary to condition 2.
@@ -63,15 +63,16 @@ type report struct {
 	// stands for the revision at which it joined.
 	Seen int64 `json:"seen,omitempty"`
 
-	// Holds lists, in sorted order, the keys that the member holds but does not
+	// Claims lists, in sorted order, the keys that the member claims but does not
 	// own. The keys are stored as bytes because they need not be valid UTF-8.
-	Holds [][]byte `json:"holds,omitempty"`
+	// The JSON name must not change, because replicas of other versions read it.
+	Claims [][]byte `json:"holds,omitempty"`
 }
 
-func newReport(seenRev int64, holds typedqueue.Set[string]) report {
+func newReport(seenRev int64, claims typedqueue.Set[string]) report {
 	r := report{Seen: seenRev}
-	for _, key := range slices.Sorted(holds.All()) {
-		r.Holds = append(r.Holds, []byte(key))
+	for _, key := range slices.Sorted(claims.All()) {
+		r.Claims = append(r.Claims, []byte(key))
 	}
 	return r
 }
@@ -88,7 +89,7 @@ func (r report) encode() string {
 type memberRecord struct {
 	joinRev int64                  // the revision at which the record was created
 	seenRev int64                  // report.Seen, or joinRev if that is later
-	holds   typedqueue.Set[string] // report.Holds
+	claims  typedqueue.Set[string] // report.Claims
 }
 
 // parseMemberRecord parses the value of a member record. A member with a
@@ -99,11 +100,11 @@ func parseMemberRecord(joinRev int64, value []byte) memberRecord {
 		return memberRecord{joinRev: joinRev}
 	}
 
-	holds := typedqueue.SetOf[string]()
-	for _, key := range r.Holds {
-		holds.Insert(string(key))
+	claims := typedqueue.SetOf[string]()
+	for _, key := range r.Claims {
+		claims.Insert(string(key))
 	}
-	return memberRecord{joinRev: joinRev, seenRev: max(joinRev, r.Seen), holds: holds}
+	return memberRecord{joinRev: joinRev, seenRev: max(joinRev, r.Seen), claims: claims}
 }
 
 // A change is a write to a member record, or its deletion.
@@ -180,27 +181,27 @@ func (v *view) owns(key string) bool {
 	return v.currentEpoch().ownerOf(key) == v.self
 }
 
-// blocker returns another member that may hold key, if there is one.
+// blocker returns another member that may have a claim on key, if there is one.
 func (v *view) blocker(key string) (name string, blocked bool) {
 	for _, name := range v.currentEpoch().members {
-		if name != v.self && v.mayHold(name, v.members[name], key) {
+		if name != v.self && v.mayHaveClaim(name, v.members[name], key) {
 			return name, true
 		}
 	}
 	return "", false
 }
 
-// blocked reports whether another member may hold key.
+// blocked reports whether another member may have a claim on key.
 func (v *view) blocked(key string) bool {
 	_, blocked := v.blocker(key)
 	return blocked
 }
 
-// mayHold reports whether the named member may hold key: either its latest
-// report lists the key, or the member has owned the key in the epoch of that
-// report or a later one.
-func (v *view) mayHold(name string, record memberRecord, key string) bool {
-	if record.holds.Contains(key) {
+// mayHaveClaim reports whether the named member may have a claim on key: either
+// its latest report lists the key, or the member has owned the key in the epoch
+// of that report or a later one.
+func (v *view) mayHaveClaim(name string, record memberRecord, key string) bool {
+	if record.claims.Contains(key) {
 		return true
 	}
 	for _, e := range slices.Backward(v.epochs) {
@@ -216,12 +217,12 @@ func (v *view) mayHold(name string, record memberRecord, key string) bool {
 	return true
 }
 
-// nextReport returns the report for self while it holds the keys in held. The
+// nextReport returns the report for self given the keys that it claims. The
 // changed result says whether the new report differs from last in a way that
 // other members care about.
-func (v *view) nextReport(last report, held typedqueue.Set[string]) (next report, changed bool) {
+func (v *view) nextReport(last report, claimed typedqueue.Set[string]) (next report, changed bool) {
 	notOwned := typedqueue.SetOf[string]()
-	for key := range held {
+	for key := range claimed {
 		if !v.owns(key) {
 			notOwned.Insert(key)
 		}
@@ -230,6 +231,6 @@ func (v *view) nextReport(last report, held typedqueue.Set[string]) (next report
 
 	lastSeen := max(last.Seen, v.members[v.self].joinRev)
 	sameEpoch := lastSeen >= v.currentEpoch().start
-	sameHolds := slices.EqualFunc(last.Holds, next.Holds, bytes.Equal)
-	return next, !sameEpoch || !sameHolds
+	sameClaims := slices.EqualFunc(last.Claims, next.Claims, bytes.Equal)
+	return next, !sameEpoch || !sameClaims
 }

@@ -17,7 +17,7 @@ import (
 // This file simulates the handoff protocol. Its processes use the real
 // view type, and their steps are interleaved at random. It checks that:
 //
-//   - Safety: no member acquires the key while another member holds it.
+//   - Safety: no member acquires the key while another member claims it.
 //   - Liveness: once the group has settled, the owner can acquire the key.
 //
 // One key is enough, because the protocol treats keys independently. Its owner
@@ -30,43 +30,43 @@ func TestHandoffIsSafeAndLive(t *testing.T) {
 }
 
 func TestModelRejectsMutants(t *testing.T) {
-	// Each mutant is a plausible but incorrect version of view.mayHold.
+	// Each mutant is a plausible but incorrect version of view.mayHaveClaim.
 	mutants := map[string]func(v *view, name string, record memberRecord) bool{
 		"never waits": func(*view, string, memberRecord) bool {
 			return false
 		},
 		"ignores earlier owners": func(_ *view, _ string, record memberRecord) bool {
-			return record.holds.Contains(modelKey)
+			return record.claims.Contains(modelKey)
 		},
 		"ignores reported keys": func(v *view, name string, record memberRecord) bool {
-			record.holds = nil
-			return v.mayHold(name, record, modelKey)
+			record.claims = nil
+			return v.mayHaveClaim(name, record, modelKey)
 		},
 		"looks back only one epoch": func(v *view, name string, record memberRecord) bool {
 			if n := len(v.epochs); n >= 2 && record.seenRev >= v.epochs[0].start {
 				record.seenRev = max(record.seenRev, v.epochs[n-2].start)
 			}
-			return v.mayHold(name, record, modelKey)
+			return v.mayHaveClaim(name, record, modelKey)
 		},
 		"skips the epoch of the report": func(v *view, name string, record memberRecord) bool {
 			if record.seenRev >= v.epochs[0].start {
 				record.seenRev += revisionsPerEpoch
 			}
-			return v.mayHold(name, record, modelKey)
+			return v.mayHaveClaim(name, record, modelKey)
 		},
 		"trusts reports from before joining": func(v *view, name string, record memberRecord) bool {
 			record.seenRev = max(record.seenRev, v.epochs[0].start)
-			return v.mayHold(name, record, modelKey)
+			return v.mayHaveClaim(name, record, modelKey)
 		},
 		"waits for a report that never comes": func(v *view, name string, record memberRecord) bool {
-			return record.seenRev <= v.currentEpoch().start || v.mayHold(name, record, modelKey)
+			return record.seenRev <= v.currentEpoch().start || v.mayHaveClaim(name, record, modelKey)
 		},
 	}
-	for name, mayHold := range mutants {
+	for name, mayHaveClaim := range mutants {
 		t.Run(name, func(t *testing.T) {
 			blocked := func(v *view, _ string) bool {
 				for name, record := range v.members {
-					if name != v.self && mayHold(v, name, record) {
+					if name != v.self && mayHaveClaim(v, name, record) {
 						return true
 					}
 				}
@@ -105,8 +105,8 @@ type state struct {
 
 // A process is a simulated replica.
 type process struct {
-	name      string
-	heldUnder int64 // joinRev when it acquired the key; zero if not held
+	name         string
+	claimedUnder int64 // joinRev when it acquired the key; zero if not claimed
 
 	// These are zero if the process knows that it is not a member.
 	joinRev   int64
@@ -116,15 +116,15 @@ type process struct {
 	pending   *report // prepared but not yet written
 }
 
-func (p *process) held() typedqueue.Set[string] {
-	if p.heldUnder == 0 {
+func (p *process) claimed() typedqueue.Set[string] {
+	if p.claimedUnder == 0 {
 		return nil
 	}
 	return typedqueue.SetOf(modelKey)
 }
 
 func (p *process) forgetMembership() {
-	*p = process{name: p.name, heldUnder: p.heldUnder}
+	*p = process{name: p.name, claimedUnder: p.claimedUnder}
 }
 
 // A step is an atomic action of one process. If the action is not possible, try
@@ -155,12 +155,12 @@ func (s *state) join(p *process) bool {
 	}
 	s.startEpoch()
 	p.joinRev = s.revision
-	s.publish(p, newReport(0, p.held()))
+	s.publish(p, newReport(0, p.claimed()))
 	p.view = newView(p.name, s.members, s.place)
 	return true
 }
 
-// loseLease deletes p's member record. If p holds the key, it does not notice
+// loseLease deletes p's member record. If p claims the key, it does not notice
 // until its watch tells it. Otherwise this is the same as leaving.
 func (s *state) loseLease(p *process) bool {
 	if !s.isMember(p) {
@@ -168,7 +168,7 @@ func (s *state) loseLease(p *process) bool {
 	}
 	s.startEpoch()
 	s.commit(change{revision: s.revision, name: p.name, deleted: true})
-	if p.heldUnder == 0 {
+	if p.claimedUnder == 0 {
 		p.forgetMembership()
 	}
 	return true
@@ -197,7 +197,7 @@ func (s *state) prepareReport(p *process) bool {
 	if p.view == nil || p.pending != nil {
 		return false
 	}
-	next, changed := p.view.nextReport(p.published, p.held())
+	next, changed := p.view.nextReport(p.published, p.claimed())
 	if changed {
 		p.pending = &next
 	}
@@ -216,22 +216,22 @@ func (s *state) writeReport(p *process) bool {
 
 func (s *state) acquire(p *process) bool {
 	// A real replica relies on its lease deadline in place of isMember.
-	if !s.isMember(p) || p.heldUnder != 0 {
+	if !s.isMember(p) || p.claimedUnder != 0 {
 		return false
 	}
 	if !p.view.owns(modelKey) || s.blocked(p.view, modelKey) {
 		return false
 	}
 	s.violation = s.checkSafety(p)
-	p.heldUnder = p.joinRev
+	p.claimedUnder = p.joinRev
 	return true
 }
 
 func (s *state) release(p *process) bool {
-	if p.heldUnder == 0 {
+	if p.claimedUnder == 0 {
 		return false
 	}
-	p.heldUnder = 0
+	p.claimedUnder = 0
 	return true
 }
 
@@ -267,17 +267,17 @@ func (s *state) commit(c change) {
 	}
 }
 
-// checkSafety returns an error if p must not acquire the key. A holder that has
+// checkSafety returns an error if p must not acquire the key. A claimant that has
 // lost its lease does not count, unless p knows that it has rejoined.
 func (s *state) checkSafety(p *process) error {
 	for _, other := range s.processes {
-		if other.heldUnder == 0 {
+		if other.claimedUnder == 0 {
 			continue
 		}
-		hasLease := s.members[other.name].joinRev == other.heldUnder
+		hasLease := s.members[other.name].joinRev == other.claimedUnder
 		known, ok := p.view.members[other.name]
 		if hasLease || (ok && known.joinRev == other.joinRev) {
-			return fmt.Errorf("safety: %s still holds the key", other.name)
+			return fmt.Errorf("safety: %s still claims the key", other.name)
 		}
 	}
 	return nil

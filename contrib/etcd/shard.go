@@ -76,7 +76,7 @@ type shard struct {
 	mu      sync.Mutex
 	current *membership            // nil while not a member
 	resume  func()                 // ends the pause that lasts while current is nil
-	held    typedqueue.Set[string] // keys with a task, even of an earlier membership
+	claimed typedqueue.Set[string] // keys with a task, even of an earlier membership
 	blocked typedqueue.Set[string] // keys postponed until their handoff
 }
 
@@ -89,7 +89,7 @@ func newShard(
 		queue:    queue,
 		keys:     keys,
 		priority: priority,
-		held:     typedqueue.SetOf[string](),
+		claimed:  typedqueue.SetOf[string](),
 		blocked:  typedqueue.SetOf[string](),
 	}
 }
@@ -103,7 +103,7 @@ func (s *shard) pauseUntilMember() {
 	s.resume = s.queue.Pause()
 }
 
-// acquire marks key, which a worker has dequeued, as held until release. It
+// acquire marks key, which a worker has dequeued, as claimed until release. It
 // returns the membership under which the task runs, and the revision at which
 // the current epoch began.
 //
@@ -129,7 +129,7 @@ func (s *shard) acquire(key string) (m *membership, epochStart int64, err error)
 		s.blocked.Insert(key)
 		return nil, 0, fmt.Errorf("%w from member %q", errBlocked, peer)
 	}
-	s.held.Insert(key)
+	s.claimed.Insert(key)
 	return m, m.view.currentEpoch().start, nil
 }
 
@@ -159,7 +159,7 @@ func (s *shard) release(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.held.Delete(key)
+	s.claimed.Delete(key)
 	if m := s.current; m != nil && !m.view.owns(key) {
 		m.requestReport() // the new owner is waiting
 	}
@@ -255,14 +255,14 @@ func (s *shard) enqueue(key string) {
 func (s *shard) initialReport() report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return newReport(0, s.held)
+	return newReport(0, s.claimed)
 }
 
 // nextReport returns m's current report, and whether it must replace last.
 func (s *shard) nextReport(m *membership, last report) (next report, changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return m.view.nextReport(last, s.held)
+	return m.view.nextReport(last, s.claimed)
 }
 
 // extendDeadline records that m's lease lasts at least until deadline.

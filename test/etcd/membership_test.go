@@ -40,7 +40,7 @@ func TestHandoffWaitsOnlyForRunningTask(t *testing.T) {
 	c.waitReconciled()
 }
 
-// A task that outlives its membership still holds its key after the rejoin.
+// A task that outlives its membership still claims its key after the rejoin.
 func TestRejoiningReplicaReportsRunningTasks(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)

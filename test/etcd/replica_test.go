@@ -173,7 +173,7 @@ func exclusive(t *testing.T, reconcile reconcileFunc) reconcileFunc {
 			return
 		}
 		if prev.ctx.Err() == nil {
-			t.Errorf("%s started on %q while %s held it", cur.Member, cur.Key, prev.Member)
+			t.Errorf("%s started on %q while %s claimed it", cur.Member, cur.Key, prev.Member)
 		}
 		if cur.Epoch < prev.Epoch || (cur.Epoch == prev.Epoch && cur.Lease != prev.Lease) {
 			t.Errorf("%q went from %s in epoch %d to %s in epoch %d",
