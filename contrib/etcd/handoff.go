@@ -40,19 +40,15 @@ import (
 // A acquired the key after the report, then A owned the key in the report's
 // epoch or a later epoch, again contrary to condition 2.
 
-// OwnerOf returns the member that owns key, or "" if members is empty. It uses
-// rendezvous hashing, so adding or removing a member moves only the keys that
-// this member gains or loses. The result does not depend on the order of
-// members, and is stable across processes and versions of this package.
-func OwnerOf(key string, members []string) string {
-	ownerOf := newPlacement(slices.Sorted(slices.Values(members)))
-	return ownerOf(key)
-}
-
 // A placement maps each key to its owner, for a fixed set of members.
 type placement func(key string) string
 
-// newPlacement returns the placement for members, which must be sorted.
+// newPlacement returns the placement for members, which must be sorted. Without
+// members, every key maps to "".
+//
+// It uses rendezvous hashing, so adding or removing a member moves only the keys
+// that this member gains or loses. The result must be the same in all processes
+// and in all versions of this package.
 func newPlacement(members []string) placement {
 	return rendezvous.New(members, xxhash.Sum64String).Lookup
 }

@@ -2,10 +2,8 @@ package etcd
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
 
@@ -18,8 +16,17 @@ func numbered(prefix string, n int) []string {
 	return names
 }
 
+// ownerOf returns the owner of key in a view of the named members.
+func ownerOf(key string, names []string) string {
+	members := make(map[string]memberRecord)
+	for _, name := range names {
+		members[name] = memberRecord{}
+	}
+	return newView("", members, newPlacement).currentEpoch().ownerOf(key)
+}
+
 // If the hash changed, two replicas could own one key during a rolling upgrade.
-func TestOwnerOfIsStableAcrossVersions(t *testing.T) {
+func TestOwnerIsStableAcrossVersions(t *testing.T) {
 	members := numbered("replica", 5)
 	owners := map[string]string{
 		"":         "replica-4",
@@ -30,30 +37,39 @@ func TestOwnerOfIsStableAcrossVersions(t *testing.T) {
 		"\x00\xff": "replica-1",
 	}
 	for key, want := range owners {
-		if got := OwnerOf(key, members); got != want {
-			t.Errorf("OwnerOf(%q) = %q, want %q", key, got, want)
+		if got := ownerOf(key, members); got != want {
+			t.Errorf("ownerOf(%q) = %q, want %q", key, got, want)
 		}
 	}
 }
 
-func TestOwnerOfIsEmptyWithoutMembers(t *testing.T) {
-	if got := OwnerOf("key", nil); got != "" {
-		t.Errorf(`OwnerOf("key", nil) = %q, want ""`, got)
+func TestOwnerIsEmptyWithoutMembers(t *testing.T) {
+	if got := ownerOf("key", nil); got != "" {
+		t.Errorf(`ownerOf("key", nil) = %q, want ""`, got)
 	}
 }
 
-func TestPropertyOwnerOfIgnoresOrder(t *testing.T) {
+func TestPropertyOwnerIgnoresOrderOfMembers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := rapid.String().Draw(t, "key")
 		members := rapid.SliceOfDistinct(rapid.String(), rapid.ID).Draw(t, "members")
 		shuffled := rapid.Permutation(members).Draw(t, "shuffled")
-		original := slices.Clone(shuffled)
 
-		if got, want := OwnerOf(key, shuffled), OwnerOf(key, members); got != want {
+		if got, want := ownerOf(key, shuffled), ownerOf(key, members); got != want {
 			t.Errorf("owner after shuffling = %q, want %q", got, want)
 		}
-		if diff := cmp.Diff(original, shuffled); diff != "" {
-			t.Errorf("OwnerOf modified its argument (-want +got):\n%s", diff)
+	})
+}
+
+func TestPropertyKeysMoveOnlyToJoiningMember(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		key := rapid.String().Draw(t, "key")
+		members := rapid.SliceOfNDistinct(rapid.String(), 2, 8, rapid.ID).Draw(t, "members")
+		joiner, others := members[0], members[1:]
+
+		before, after := ownerOf(key, others), ownerOf(key, members)
+		if after != before && after != joiner {
+			t.Errorf("key moved from %q to %q when %q joined", before, after, joiner)
 		}
 	})
 }

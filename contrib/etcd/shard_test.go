@@ -26,7 +26,7 @@ var (
 
 func keyOwnedBy(name string) string {
 	for _, key := range numbered("key", 100) {
-		if OwnerOf(key, []string{"self", "peer"}) == name {
+		if ownerOf(key, []string{"self", "peer"}) == name {
 			return key
 		}
 	}

@@ -44,7 +44,7 @@ func TestGroupSurvivesSuspendedAndKilledProcess(t *testing.T) {
 	// each of its objects exists and has been reconciled.
 	sendSignal(t, child, syscall.SIGCONT)
 	for key := range c.list(prefixes.Objects) {
-		if etcd.OwnerOf(key, members) == "child" {
+		if ownerOf(key, members) == "child" {
 			c.waitForValue(tasksPrefix+"current/"+key, "old")
 		}
 	}

@@ -38,7 +38,7 @@ func TestBlockedKeysAreVisible(t *testing.T) {
 
 	owned := 0
 	for key := range c.list(prefixes.Objects) {
-		if etcd.OwnerOf(key, []string{"a", "crashed"}) == "a" {
+		if ownerOf(key, []string{"a", "crashed"}) == "a" {
 			owned++
 		}
 	}

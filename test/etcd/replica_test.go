@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+	"github.com/dgryski/go-rendezvous"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/typedqueue/contrib/etcd"
@@ -58,12 +60,17 @@ func values(objs map[string]object) map[string]string {
 	return byKey
 }
 
+// ownerOf predicts which of the members, given in sorted order, owns key.
+func ownerOf(key string, members []string) string {
+	return rendezvous.New(members, xxhash.Sum64String).Lookup(key)
+}
+
 // keyOwnedBy returns a key that owner owns in a group of the given members. It
 // is not one of the keys that putObjects writes.
 func keyOwnedBy(owner string, members []string) string {
 	for i := 0; ; i++ {
 		key := owner + "-" + objectKey(i)
-		if etcd.OwnerOf(key, members) == owner {
+		if ownerOf(key, members) == owner {
 			return key
 		}
 	}
