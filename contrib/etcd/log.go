@@ -9,9 +9,11 @@ import (
 	"example.com/typedqueue"
 )
 
-// A Runner logs every kind of postponement, but those that come from handoffs
-// and concurrent updates are routine, and would crowd out the rest. A Controller
-// therefore silences the Runner's message, and logs the rest itself.
+// A Runner logs postponements as warnings, and limits them all with one budget.
+// Those that come from handoffs and concurrent updates are routine: they would
+// make a healthy replica warn at every join, and crowd out those that reconcile
+// asks for. A Controller therefore silences the Runner's message, and logs only
+// the latter itself.
 const msgPostponed = "typedqueue: attempt postponed"
 
 func (c *Controller[V]) logger() *slog.Logger {
