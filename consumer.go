@@ -27,7 +27,22 @@ func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPoli
 	defer q.mu.Unlock()
 
 	q.retriesLocked()
+	if q.consumers == 0 {
+		for item := range q.processing {
+			info := q.attempts.get(item)
+			info.fromGet = true
+			q.attempts.set(item, info)
+		}
+	}
+	q.consumers++
 	return &consumer[T]{q: q, ctx: ctx, policy: policy, emptyAt: now()}
+}
+
+// isClaimedLocked reports whether a consumer will end the attempt on item, so that
+// Done must not. Marking an attempt costs a map entry, so we mark only the rare
+// kind: those that come from Get although the queue has a consumer.
+func (q *Queue[T]) isClaimedLocked(item T) bool {
+	return q.consumers > 0 && !q.attempts.get(item).fromGet
 }
 
 func (c *consumer[T]) stoppedLocked() bool {
@@ -53,7 +68,7 @@ func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
 	}
 
 	for len(batch) < n && q.canGetLocked() {
-		item, _, waited := q.getLocked(true)
+		item, _, waited := q.getLocked(false)
 		h, _ := q.retries.histories.lookup(item)
 		batch = append(batch, attempt[T]{item: item, failures: h.failures, waited: waited})
 	}
@@ -177,5 +192,6 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 func (c *consumer[T]) close() {
 	c.q.mu.Lock()
 	defer c.q.unlockAndWake()
+	c.q.consumers--
 	c.q.stopFinishingLocked()
 }

@@ -51,9 +51,9 @@ func (x *Index[I, K, V]) Get(value I) []V {
 	if b == nil {
 		return nil
 	}
-	objs := make([]V, 0, b.records.Len())
-	for r := range b.records {
-		objs = append(objs, r.obj)
+	objs := make([]V, 0, b.members.len)
+	for m := range b.members.all() {
+		objs = append(objs, m.record.obj)
 	}
 	return objs
 }
@@ -69,9 +69,9 @@ func (x *Index[I, K, V]) Keys(value I) []K {
 	if b == nil {
 		return nil
 	}
-	keys := make([]K, 0, b.records.Len())
-	for r := range b.records {
-		keys = append(keys, r.key)
+	keys := make([]K, 0, b.members.len)
+	for m := range b.members.all() {
+		keys = append(keys, m.record.key)
 	}
 	return keys
 }
@@ -97,7 +97,7 @@ func (x *Index[I, K, V]) tableLocked() *indexTable[I, K, V] {
 }
 
 // An indexedMap holds the objects and indexes of a Store. Each index maps its
-// values to buckets, which are sets of records:
+// values to buckets, which are lists of records:
 //
 //	index value ──▶ bucket ◀──▶ record ◀── key
 //
@@ -199,16 +199,14 @@ func (m *indexedMap[K, V]) set(key K, obj V) {
 	r.obj = obj
 	m.records.set(key, r)
 
-	if !slices.Equal(r.buckets, m.scratch) {
-		r.moveTo(slices.Clone(m.scratch))
-	}
+	r.moveTo(m.scratch)
 }
 
 // resetScratch empties m.scratch, and drops any buckets that were created for
 // an object before an index function panicked.
 func (m *indexedMap[K, V]) resetScratch() {
 	for _, b := range m.scratch {
-		b.dropOrShrink()
+		b.dropIfEmpty()
 	}
 	m.scratch = resetSlice(shrinkSlice(m.scratch))
 }
@@ -250,10 +248,7 @@ func (t *indexTable[I, K, V]) appendBuckets(dst []*indexBucket[K, V], obj V) []*
 	for _, value := range values {
 		b := t.buckets.get(value)
 		if b == nil {
-			b = &indexBucket[K, V]{
-				records: make(Set[*indexRecord[K, V]]),
-				drop:    func() { t.buckets.delete(value) },
-			}
+			b = &indexBucket[K, V]{drop: func() { t.buckets.delete(value) }}
 			t.buckets.set(value, b)
 		}
 		dst = append(dst, b)
@@ -270,40 +265,58 @@ type indexRecord[K comparable, V any] struct {
 	key K
 	obj V
 
-	// buckets are those of all indexes that contain the record. Recomputing
-	// them from obj would miss some if obj had been modified in place.
-	buckets []*indexBucket[K, V]
+	// memberships has an element for each index value. Recomputing them from obj
+	// would miss some if obj had been modified in place.
+	memberships []indexMembership[K, V]
+}
+
+// An indexMembership links a record into a bucket.
+type indexMembership[K comparable, V any] struct {
+	links[*indexMembership[K, V]]
+	bucket *indexBucket[K, V]
+	record *indexRecord[K, V] // nil for a repeated value, which is not linked
 }
 
 // moveTo makes r a member of exactly the given buckets.
 func (r *indexRecord[K, V]) moveTo(buckets []*indexBucket[K, V]) {
-	for _, b := range r.buckets {
-		b.records.Delete(r)
+	old := r.memberships
+	if slices.EqualFunc(old, buckets, indexMembership[K, V].isIn) {
+		return
 	}
-	for _, b := range buckets {
-		b.records.Insert(r)
+	for i := range old {
+		if m := &old[i]; m.record != nil {
+			m.bucket.members.remove(m)
+		}
+	}
+
+	r.memberships = make([]indexMembership[K, V], len(buckets))
+	for i, b := range buckets {
+		m := &r.memberships[i]
+		m.bucket = b
+		if last := b.members.back; last == nil || last.record != r {
+			m.record = r
+			b.members.pushBack(m)
+		}
 	}
 
 	// Do this last, so as not to drop a bucket that r stays in.
-	for _, b := range r.buckets {
-		b.dropOrShrink()
+	for _, m := range old {
+		m.bucket.dropIfEmpty()
 	}
-	r.buckets = buckets
+}
+
+func (m indexMembership[K, V]) isIn(b *indexBucket[K, V]) bool {
+	return m.bucket == b
 }
 
 // An indexBucket holds the records that have one value of one index.
 type indexBucket[K comparable, V any] struct {
-	records Set[*indexRecord[K, V]]
-	peak    peak
+	members list[*indexMembership[K, V]]
 	drop    func() // removes the bucket from its indexTable
 }
 
-// dropOrShrink drops b if it is empty, and shrinks it if it is nearly so.
-func (b *indexBucket[K, V]) dropOrShrink() {
-	switch n := b.records.Len(); {
-	case n == 0:
+func (b *indexBucket[K, V]) dropIfEmpty() {
+	if b.members.len == 0 {
 		b.drop()
-	case b.peak.shouldShrink(n):
-		b.records = reallocateMap(b.records)
 	}
 }
