@@ -65,9 +65,8 @@ func outOfAttempts(failures, maxAttempts int) bool {
 // An attempt is one delivery of an item to a consumer.
 type attempt[T comparable] struct {
 	// Set when the item is dequeued.
-	item     T
-	failures int           // consecutive failures before this attempt
-	waited   time.Duration // for Queue.OnGet
+	item   T
+	waited time.Duration // for Queue.OnGet
 
 	// result is nil for a plain success. Items that have failed together share it.
 	result *result

@@ -69,8 +69,7 @@ func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
 
 	for len(batch) < n && q.canGetLocked() {
 		item, _, waited := q.getLocked(false)
-		h, _ := q.retries.histories.lookup(item)
-		batch = append(batch, attempt[T]{item: item, failures: h.failures, waited: waited})
+		batch = append(batch, attempt[T]{item: item, waited: waited})
 	}
 	if !block && q.ready.available == 0 {
 		c.emptyAt = now()
@@ -123,6 +122,13 @@ func (c *consumer[T]) mayContinue(item T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.deliveringLocked() && !c.stoppedLocked() && !q.attempts.get(item).canceled
+}
+
+// failures returns item's number of consecutive failures, whatever the Limiter.
+func (c *consumer[T]) failures(item T) int {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	return c.q.retries.histories.get(item).failures
 }
 
 // record corresponds to Forget or AddRateLimited. It acts on the result of each
