@@ -27,22 +27,29 @@ func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPoli
 	defer q.mu.Unlock()
 
 	q.retriesLocked()
-	if q.consumers == 0 {
+	q.consumers++
+	if q.consumers == 1 {
 		for item := range q.processing {
-			info := q.attempts.get(item)
-			info.fromGet = true
-			q.attempts.set(item, info)
+			q.disclaimLocked(item)
 		}
 	}
-	q.consumers++
 	return &consumer[T]{q: q, ctx: ctx, policy: policy, emptyAt: now()}
 }
 
 // isClaimedLocked reports whether a consumer will end the attempt on item, so that
-// Done must not. Marking an attempt costs a map entry, so we mark only the rare
-// kind: those that come from Get although the queue has a consumer.
+// Done must not. While a queue has consumers, they claim every attempt that has
+// not been disclaimed. Marking theirs instead would cost each a map entry.
 func (q *Queue[T]) isClaimedLocked(item T) bool {
-	return q.consumers > 0 && !q.attempts.get(item).fromGet
+	return q.consumers > 0 && !q.attempts.get(item).disclaimed
+}
+
+// disclaimLocked records that the attempt on item is for Done to end.
+func (q *Queue[T]) disclaimLocked(item T) {
+	if q.consumers > 0 {
+		info := q.attempts.get(item)
+		info.disclaimed = true
+		q.attempts.set(item, info)
+	}
 }
 
 func (c *consumer[T]) stoppedLocked() bool {
@@ -68,7 +75,7 @@ func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
 	}
 
 	for len(batch) < n && q.canGetLocked() {
-		item, _, waited := q.getLocked(false)
+		item, _, waited := q.getLocked()
 		batch = append(batch, attempt[T]{item: item, waited: waited})
 	}
 	if !block && q.ready.available == 0 {

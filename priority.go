@@ -41,9 +41,8 @@ const starvationInterval = 16
 // A level holds the slots of one priority, oldest first.
 type level[T comparable] struct {
 	priority int
-	len      int       // number of items that have this priority now
-	slots    []slot[T] // those before head have been popped
-	head     int
+	len      int // number of items that have this priority now
+	slots    chunkList[slot[T]]
 }
 
 type slot[T comparable] struct {
@@ -55,7 +54,7 @@ type slot[T comparable] struct {
 func (p *priorityQueue[T]) push(item T, priority int) {
 	l := p.levelFor(priority)
 	p.lastSeq++
-	l.slots = append(l.slots, slot[T]{item: item, seq: p.lastSeq})
+	l.slots.push(slot[T]{item: item, seq: p.lastSeq})
 	l.len++
 	p.len++
 }
@@ -70,7 +69,7 @@ func (p *priorityQueue[T]) pop() T {
 	if p.removals > 0 {
 		p.skipStale(l)
 	}
-	item := l.popSlot()
+	item := l.slots.pop().item
 
 	if priority, ok := p.raised.lookup(item); ok {
 		p.remove(item, priority) // it has other slots
@@ -131,7 +130,7 @@ func (p *priorityQueue[T]) oldestLevel() *level[T] {
 
 	oldest := p.top()
 	for i := range p.levels {
-		if l := &p.levels[i]; l.slots[l.head].seq < oldest.slots[oldest.head].seq {
+		if l := &p.levels[i]; l.slots.front().seq < oldest.slots.front().seq {
 			oldest = l
 		}
 	}
@@ -144,8 +143,8 @@ func (p *priorityQueue[T]) isStale(s slot[T]) bool {
 
 // skipStale drops the stale slots at the front of l.
 func (p *priorityQueue[T]) skipStale(l *level[T]) {
-	for len(l.slots) > 0 && p.isStale(l.slots[l.head]) {
-		l.popSlot()
+	for l.slots.len > 0 && p.isStale(l.slots.front()) {
+		l.slots.pop()
 	}
 }
 
@@ -164,9 +163,12 @@ func (p *priorityQueue[T]) tidy() {
 
 func (p *priorityQueue[T]) dropStale() {
 	for i := range p.levels {
-		l := &p.levels[i]
-		l.dropPopped()
-		l.slots = shrinkSlice(slices.DeleteFunc(l.slots, p.isStale))
+		slots := &p.levels[i].slots
+		for range slots.len {
+			if s := slots.pop(); !p.isStale(s) {
+				slots.push(s)
+			}
+		}
 	}
 	if p.len > 0 {
 		p.dropEmptyLevels()
@@ -176,7 +178,7 @@ func (p *priorityQueue[T]) dropStale() {
 }
 
 func (p *priorityQueue[T]) dropEmptyLevels() {
-	isEmpty := func(l level[T]) bool { return len(l.slots) == 0 }
+	isEmpty := func(l level[T]) bool { return l.slots.len == 0 }
 	p.levels = shrinkSlice(slices.DeleteFunc(p.levels, isEmpty))
 }
 
@@ -184,7 +186,7 @@ func (p *priorityQueue[T]) dropEmptyLevels() {
 // order.
 func (p *priorityQueue[T]) itemsAt(l *level[T]) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		for _, s := range l.slots[l.head:] {
+		for s := range l.slots.all() {
 			priority, wasRaised := p.raised.lookup(s.item)
 			if p.isStale(s) || (wasRaised && priority != l.priority) {
 				continue
@@ -194,26 +196,4 @@ func (p *priorityQueue[T]) itemsAt(l *level[T]) iter.Seq[T] {
 			}
 		}
 	}
-}
-
-// popSlot removes the first slot and returns its item.
-func (l *level[T]) popSlot() T {
-	item := l.slots[l.head].item
-	l.slots[l.head] = slot[T]{} // so that what item points to can be collected
-	l.head++
-	if l.head >= len(l.slots)-l.head {
-		l.dropPopped()
-	}
-	return item
-}
-
-// dropPopped moves the slots that are left to the front, to reuse the memory.
-func (l *level[T]) dropPopped() {
-	if l.head == len(l.slots) {
-		l.slots = l.slots[:0]
-	} else {
-		l.slots = slices.Delete(l.slots, 0, l.head)
-	}
-	l.slots = shrinkSlice(l.slots)
-	l.head = 0
 }
