@@ -9,6 +9,10 @@ type chunkList[E any] struct {
 	first, last *chunk[E]
 	head        int // index in first of the first element
 	len         int
+
+	// spare is the chunk that was emptied last. Reusing it keeps a list of steady
+	// length from allocating.
+	spare *chunk[E]
 }
 
 type chunk[E any] struct {
@@ -30,7 +34,13 @@ func (l *chunkList[E]) push(e E) {
 // grow appends an empty chunk. Its size follows that of l, so that a short list
 // stays small.
 func (l *chunkList[E]) grow() {
-	c := &chunk[E]{elems: make([]E, 0, min(2*l.len+1, maxChunkSize))}
+	size := min(2*l.len+1, maxChunkSize)
+	c := l.spare
+	l.spare = nil
+	if c == nil || cap(c.elems) < size {
+		c = &chunk[E]{elems: make([]E, 0, size)}
+	}
+
 	if l.last == nil {
 		l.first = c
 	} else {
@@ -53,14 +63,21 @@ func (l *chunkList[E]) pop() E {
 	l.len--
 
 	if l.head == len(l.first.elems) {
-		l.head = 0
-		if l.len > 0 {
-			l.first = l.first.next
-		} else {
-			l.first.elems = l.first.elems[:0] // keep the last chunk for reuse
-		}
+		l.recycleFirst()
 	}
 	return e
+}
+
+// recycleFirst prepares the first chunk, which has been used up, for reuse.
+func (l *chunkList[E]) recycleFirst() {
+	c := l.first
+	c.elems = c.elems[:0]
+	l.head = 0
+	if c != l.last {
+		l.first = c.next
+		c.next = nil
+		l.spare = c
+	}
 }
 
 // all returns an iterator over the elements, in order.

@@ -139,7 +139,7 @@ func TestStaleSlotsDoNotAccumulate(t *testing.T) {
 
 				slots := 0
 				for _, l := range p.levels {
-					slots += len(l.slots)
+					slots += l.slots.len
 				}
 				mostSlots = max(mostSlots, slots)
 				mostLevels = max(mostLevels, len(p.levels))

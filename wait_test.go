@@ -89,7 +89,7 @@ func TestWaitersAreNotWokenNeedlessly(t *testing.T) {
 }
 
 func TestCancelingWaitersTakesLinearWork(t *testing.T) {
-	const numWaiters = 2 * maxFreeWaiters
+	const numWaiters = 2 * maxFree
 	type queue = *Queue[string]
 	tests := map[string]struct {
 		wait func(context.Context, queue)
@@ -131,7 +131,7 @@ func TestCancelingWaitersTakesLinearWork(t *testing.T) {
 				synctest.Wait()
 				check.Equal(t, "number of waiters", tt.list(q).waiters.len, numWaiters-1-i)
 			}
-			check.Equal(t, "waiters kept for reuse", tt.list(q).free.len, maxFreeWaiters)
+			check.Equal(t, "waiters kept for reuse", len(tt.list(q).free.free), maxFree)
 		})
 	}
 }
