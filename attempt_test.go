@@ -332,6 +332,27 @@ func TestRunnerIgnoresResultOfCanceledItem(t *testing.T) {
 	}
 }
 
+// Code that is ported from client-go may arrange its own retry and return nil.
+// A backoff that doubles from 5ms allows 14 attempts in a minute.
+func TestAddRateLimitedFromProcessKeepsBackingOff(t *testing.T) {
+	results := map[string]error{"nil": nil, "RequeueAfter": RequeueAfter(0)}
+	for name, result := range results {
+		check.Bubble(t, name, func(t *testing.T) {
+			r := newTestRunner[string]()
+			r.Queue.Limiter = NewDefaultControllerRateLimiter[string]()
+			r.Process = func(_ context.Context, item string) error {
+				r.Queue.AddRateLimited(item)
+				return result
+			}
+			r.Queue.Add("a")
+
+			runAndStopAfter(t, r, time.Minute)
+			check.Equal(t, "Completed", r.Queue.Stats().Completed, 14)
+			check.Equal(t, "Succeeded", r.Queue.Stats().Succeeded, 0)
+		})
+	}
+}
+
 // Discards.
 
 func TestTwentyAttemptsOutlastAnOutage(t *testing.T) {

@@ -280,6 +280,62 @@ func TestEachLogMessageHasItsOwnBudget(t *testing.T) {
 	})
 }
 
+// Five other items a second fail once each, which exhausts the budget for first
+// failures.
+func TestFirstFailuresDoNotHideItemThatKeepsFailing(t *testing.T) {
+	failures := map[string]func() error{
+		"ordinary error": func() error { return errTest },
+		"RetryAfter":     func() error { return RetryAfter(10*time.Second, errTest) },
+		"panic":          func() error { panic(errTest) },
+	}
+	for name, fail := range failures {
+		check.Bubble(t, name, func(t *testing.T) {
+			const stuck = -1
+			r := newTestRunner[int]()
+			attempted := make(Set[int])
+			r.Process = func(_ context.Context, item int) error {
+				if attempted.Insert(item) || item == stuck {
+					return fail()
+				}
+				return nil
+			}
+			log := recordRunnerLog(r)
+			r.Queue.AddAfter(stuck, time.Minute)
+			for item := range 5 * 240 {
+				r.Queue.AddAfter(item, time.Duration(item)*time.Second/5)
+			}
+
+			runAndStopAfter(t, r, 4*time.Minute)
+			for _, attempt := range []string{" attempt=2 ", " attempt=4 ", " attempt=8 "} {
+				namesIt := func(line string) bool {
+					return strings.Contains(line, " item=-1 ") && strings.Contains(line, attempt)
+				}
+				if !slices.ContainsFunc(log.Lines(), namesIt) {
+					t.Errorf("no line about the stuck item contains %q", attempt)
+				}
+			}
+		})
+	}
+}
+
+func TestLineAboutBatchNamesItemThatHasFailedMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner(-1)
+		r.ProcessBatch = alwaysReturn[[]int](errTest)
+		r.BatchSize = 100
+		log := recordRunnerLog(r)
+		for item := range 20 {
+			r.Queue.AddAfter(item, time.Second) // due just before the retry
+		}
+
+		runAndStopAfter(t, r, 1500*time.Millisecond)
+		check.Equal(t, "log after the first call", log.Lines()[1:], []string{
+			`level=WARN msg="typedqueue: attempt failed" count=21 ` +
+				`items="[-1 0 1 2 3 4 5 6 7 8]" err="test error" attempt=2 retryIn=2s`,
+		})
+	})
+}
+
 func TestLogNamesEveryDiscardedItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		items := numberedItems(100 * logBurst)

@@ -2,6 +2,7 @@ package typedqueue
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"testing"
@@ -151,6 +152,82 @@ func TestGroupAtLimitDoesNotEndBatchWaitOfOthers(t *testing.T) {
 		runAndStopAfter(t, r, time.Minute)
 		check.Equal(t, "call times", backend.starts, atSeconds(11))
 	})
+}
+
+// The group of the negative items stays at its limit, with a backlog. The other
+// group receives 20 items a second for a minute.
+func TestBacklogOfOneGroupDoesNotTurnOffBatchingForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[int]()
+		r.Queue.GroupBy = func(item int) string { return fmt.Sprint(item < 0) }
+		r.Queue.MaxPerGroup = 100
+		r.Workers = 2
+		r.BatchSize = 100
+		r.BatchWait = time.Second
+		calls := 0
+		r.ProcessBatch = func(ctx context.Context, items []int) error {
+			if items[0] < 0 {
+				return blockUntilDone(ctx)
+			}
+			calls++
+			return nil
+		}
+		for item := range 1000 {
+			r.Queue.Add(-1 - item)
+		}
+		go func() {
+			for item := range 1200 {
+				time.Sleep(50 * time.Millisecond)
+				r.Queue.Add(item)
+			}
+		}()
+
+		runAndStopAfter(t, r, 2*time.Minute)
+		check.Equal(t, "Succeeded", r.Queue.Stats().Succeeded, 1200)
+		check.Between(t, "number of calls", calls, 55, 61)
+	})
+}
+
+// A limit of ten items keeps any batch from filling, and one slow attempt takes
+// up one of the ten. The other 900 items need 100 calls of 10ms.
+func TestBatchDoesNotWaitForItemsThatHaveNoRoom(t *testing.T) {
+	limits := map[string]func(*RateLimitingQueue[int]){
+		"Capacity": func(q *RateLimitingQueue[int]) { q.Capacity = 10 },
+		"MaxPerGroup": func(q *RateLimitingQueue[int]) {
+			q.GroupBy = func(int) string { return "all" }
+			q.MaxPerGroup = 10
+		},
+	}
+	for name, limit := range limits {
+		check.Bubble(t, name, func(t *testing.T) {
+			const slow = -1
+			r := newTestRunner[int]()
+			limit(r.Queue)
+			r.Workers = 4
+			r.BatchSize = 100
+			r.BatchWait = time.Second
+			r.ProcessBatch = func(ctx context.Context, items []int) error {
+				if items[0] == slow {
+					return blockUntilDone(ctx)
+				}
+				time.Sleep(10 * time.Millisecond)
+				return nil
+			}
+			r.Queue.Add(slow)
+			go r.Run(t.Context())
+			check.Advance(time.Second)
+
+			go func() {
+				for item := range 900 {
+					r.Queue.AddContext(t.Context(), item)
+				}
+			}()
+
+			// Only the last batch waits, because there is room for more.
+			check.Advance(2100 * time.Millisecond)
+			check.Equal(t, "Succeeded", r.Queue.Stats().Succeeded, 900)
+		})
+	}
 }
 
 // RateLimit.
