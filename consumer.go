@@ -122,13 +122,23 @@ func (c *consumer[T]) canFillLocked(n int) bool {
 	return q.ready.available < n && !ending && !outOfRoom
 }
 
+// waitResumed blocks while the queue is paused, unless c has stopped.
+func (c *consumer[T]) waitResumed() {
+	q := c.q
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.watchers.waitUntil(c.ctx, &q.mu, func() bool {
+		return q.pauses == 0 || q.phase == phaseDrained || c.finished
+	})
+}
+
 // mayContinue reports whether the attempt on item may start more work. It may
-// not if item has been canceled, or if get would start no new attempt.
+// not if item has been canceled, or if get will never start another attempt.
 func (c *consumer[T]) mayContinue(item T) bool {
 	q := c.q
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.deliveringLocked() && !c.stoppedLocked() && !q.attempts.get(item).canceled
+	return q.phase != phaseDrained && !c.stoppedLocked() && !q.attempts.get(item).canceled
 }
 
 // failures returns item's number of consecutive failures, whatever the Limiter.
