@@ -1,0 +1,52 @@
+package informer
+
+import (
+	"example.com/typedqueue"
+)
+
+// AddHandler registers h, before or during Run. It does not block. Run calls
+// h.OnAdd for each object that is already in the Store, and then notifies h of
+// every later change.
+//
+// Handlers are called one at a time, with no lock held, after the Store has
+// been updated. A slow handler delays the others and may cause intermediate
+// versions to be skipped, so slow work belongs in a queue; see [Informer.Feed].
+//
+// Calling remove unregisters h. It does not wait for a notification that is
+// already under way, so a handler may call it. Further calls have no effect.
+func (inf *Informer[K, V]) AddHandler(h Handler[K, V]) (remove func()) {
+	return inf.state.addListener(&listener[K, V]{handle: h.handle})
+}
+
+// A Handler receives the changes to the objects of an [Informer]. Any of its
+// fields may be nil.
+type Handler[K comparable, V any] struct {
+	// OnAdd is called for a new object. The initial argument reports whether
+	// the object comes from the initial list or predates the Handler.
+	OnAdd func(key K, obj V, initial bool)
+
+	// OnUpdate is called for a new version of an object, and on each resync. An
+	// object that is deleted and recreated between two lists appears as updated.
+	OnUpdate func(key K, old, new V)
+
+	// OnDelete is called for a deleted object, with the final state that the
+	// Source passed to [Sink.Delete], or else with its last known version.
+	OnDelete func(key K, last V)
+}
+
+func (h Handler[K, V]) handle(ev event[K, V]) {
+	switch ev.typ {
+	case typedqueue.Added:
+		if h.OnAdd != nil {
+			h.OnAdd(ev.key, ev.obj, ev.initial)
+		}
+	case typedqueue.Updated, typedqueue.Sync:
+		if h.OnUpdate != nil {
+			h.OnUpdate(ev.key, ev.old, ev.obj)
+		}
+	case typedqueue.Deleted:
+		if h.OnDelete != nil {
+			h.OnDelete(ev.key, ev.obj)
+		}
+	}
+}
