@@ -1,0 +1,207 @@
+package informer
+
+import (
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/internal/check"
+)
+
+var (
+	_ FeedTarget[int] = (*typedqueue.Queue[int])(nil)
+	_ FeedTarget[int] = (*typedqueue.DelayingQueue[int])(nil)
+	_ FeedTarget[int] = (*typedqueue.RateLimitingQueue[int])(nil)
+)
+
+func TestFeedPutsChangesAheadOfInitialList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q typedqueue.Queue[string]
+		inf.Feed(&q)
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{{Key: "unchanged"}, a1, b1})
+		synctest.Wait()
+
+		sink.Update(b2)
+		sink.Delete(a1)
+		sink.Add(c1)
+		checkFed(t, &q, fedChange("b"), fedChange("a"), fedChange("c"), fedBackground("unchanged"))
+
+		stats := q.Stats()
+		check.Equal(t, "additions for six events", stats.Adds+stats.Deduplicated, 6)
+	})
+}
+
+func TestFeedPutsChangesAheadOfResync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		inf.Resync = time.Hour
+		var q typedqueue.Queue[string]
+		inf.Feed(&q)
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1, b1})
+		checkFed(t, &q, fedBackground("a"), fedBackground("b"))
+
+		sink.Update(b2) // the resync must not lower its priority
+		check.Advance(inf.Resync)
+		sink.Add(c1)
+		checkFed(t, &q, fedChange("b"), fedChange("c"), fedBackground("a"))
+	})
+}
+
+func TestFeedFuncAddsItemsOfOldAndNewVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owners := map[revision][]string{a1: {"ann", "bob"}, a2: {"bob", "eve"}, a3: {"joe"}}
+		inf := newWatchInformer()
+		var q typedqueue.Queue[string]
+		FeedFunc(inf.revisionInformer, &q, func(_ string, r revision) []string { return owners[r] })
+		sink := inf.start(t.Context())
+
+		sink.Replace([]revision{a1, b1})
+		checkFed(t, &q, fedBackground("ann"), fedBackground("bob"))
+
+		sink.Update(a2)
+		checkFed(t, &q, fedChange("ann"), fedChange("bob"), fedChange("eve"))
+
+		sink.Delete(a3)
+		checkFed(t, &q, fedChange("bob"), fedChange("eve"), fedChange("joe"))
+	})
+}
+
+func TestFeedPausesQueueUntilAllInformersHaveSynced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fast := newWatchInformer()
+		slow := newWatchInformer()
+		var q typedqueue.Queue[string]
+		fast.Feed(&q)
+		slow.Feed(&q)
+		q.Add("manual")
+		checkFed(t, &q)
+
+		fast.start(t.Context()).Replace([]revision{a1})
+		slowSink := slow.start(t.Context())
+		time.Sleep(time.Hour)
+		checkFed(t, &q)
+
+		slowSink.Replace(nil)
+		checkFed(t, &q, fedChange("manual"), fedBackground("a"))
+	})
+}
+
+func TestFeedKeepsQueuePausedIfRunEndsBeforeSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q typedqueue.Queue[string]
+		remove := inf.Feed(&q)
+		q.Add("manual")
+
+		ctx := stopAfter(t, time.Second)
+		inf.start(ctx)
+		<-inf.result
+		checkFed(t, &q)
+
+		remove()
+		checkFed(t, &q, fedChange("manual"))
+	})
+}
+
+func TestFeedKeepsShutDownQueuePausedUntilSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q typedqueue.Queue[string]
+		inf.Feed(&q)
+		q.Add("manual")
+		sink := inf.start(t.Context())
+		time.AfterFunc(time.Minute, q.ShutDown)
+		time.AfterFunc(time.Hour, func() { sink.Replace([]revision{a1}) })
+
+		item, _ := q.Get()
+		check.Equal(t, "first item", item, "manual")
+		check.Equal(t, "time of delivery", check.Elapsed(), time.Hour)
+
+		_, shutDown := q.Get()
+		if !shutDown {
+			t.Error("shutdown reported by second Get = false, want true")
+		}
+	})
+}
+
+func TestRemovingFeedBeforeSyncEndsItsPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q typedqueue.Queue[string]
+		remove := inf.Feed(&q)
+		q.Add("manual")
+
+		remove()
+		sink := inf.start(t.Context())
+		checkFed(t, &q, fedChange("manual"))
+
+		sink.Replace([]revision{a1})
+		checkFed(t, &q)
+	})
+}
+
+func TestRunningInformerDoesNotRetainQueueOfRemovedFeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		q := new(typedqueue.Queue[string])
+		remove := inf.Feed(q)
+		inf.start(t.Context()).Replace([]revision{a1})
+		checkFed(t, q, fedBackground("a"))
+
+		remove()
+		checkGarbageCollected(t, weak.Make(q))
+		runtime.KeepAlive(remove)
+	})
+}
+
+func TestFeedResumesQueueOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var q resumeCounter
+		remove := inf.Feed(&q)
+		inf.start(t.Context()).Replace(nil)
+		synctest.Wait()
+
+		inf.AddHandler(revisionHandler{}) // makes the Informer sync again
+		synctest.Wait()
+		remove()
+		check.Equal(t, "calls to resume", q.resumes, 1)
+	})
+}
+
+// Helpers.
+
+// A resumeCounter is a FeedTarget that counts the calls to resume.
+type resumeCounter struct{ resumes int }
+
+func (c *resumeCounter) AddWithPriority(string, int) {}
+func (c *resumeCounter) Pause() func()               { return func() { c.resumes++ } }
+
+// A fedItem is an item that an Informer has added to a queue.
+type fedItem struct {
+	Item     string
+	Priority int
+}
+
+func fedChange(item string) fedItem     { return fedItem{Item: item, Priority: 0} }
+func fedBackground(item string) fedItem { return fedItem{Item: item, Priority: -1} }
+
+// checkFed waits until all other goroutines are blocked, and reports an error
+// unless q then delivers exactly the items in want.
+func checkFed(t *testing.T, q *typedqueue.Queue[string], want ...fedItem) {
+	t.Helper()
+	synctest.Wait()
+	var got []fedItem
+	for q.Len() > 0 && !q.Stats().Paused {
+		item, priority, _ := q.GetWithPriority()
+		q.Done(item)
+		got = append(got, fedItem{Item: item, Priority: priority})
+	}
+	check.Equal(t, "delivered items", got, want)
+}

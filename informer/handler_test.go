@@ -1,0 +1,162 @@
+package informer
+
+import (
+	"context"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/internal/check"
+)
+
+func TestHandlerSeesUpdatedStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var seen [][]revision
+		inf.AddHandler(handleAllWith(func(handlerCall) {
+			seen = append(seen, inf.Store().List())
+		}))
+
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1})
+		sink.Update(a2)
+		sink.Delete(a2)
+		synctest.Wait()
+		check.Equal(t, "Store during each call", seen, [][]revision{{a1}, {a2}, {}})
+	})
+}
+
+func TestHandlerMayRegisterHandlersAndQueues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		var events *eventRecorder
+		var q typedqueue.Queue[string]
+		inf.AddHandler(revisionHandler{OnAdd: func(string, revision, bool) {
+			events = recordEvents(inf, 0)
+			inf.Feed(&q)
+		}})
+
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1})
+		checkFed(t, &q, fedBackground("a"))
+
+		sink.Delete(a1)
+		events.check(t, onInitialAdd(a1), onDelete(a1))
+	})
+}
+
+func TestHandlerMayRemoveItselfAndOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		calls := 0
+		var removeSelf, removeNext func()
+		removeSelf = inf.AddHandler(handleAllWith(func(handlerCall) {
+			calls++
+			removeSelf()
+			removeSelf() // has no further effect
+			removeNext()
+		}))
+		removeNext = inf.AddHandler(handleAllWith(func(handlerCall) { calls++ }))
+		kept := recordEvents(inf, 0)
+
+		inf.start(t.Context()).Replace([]revision{a1, b1})
+		kept.check(t, onInitialAdd(a1), onInitialAdd(b1))
+		check.Equal(t, "calls to the removed handlers", calls, 1)
+	})
+}
+
+func TestSlowHandlerSkipsVersionsButNoDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		events := recordEvents(inf, time.Minute)
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1})
+		synctest.Wait()
+
+		sink.Update(a2)
+		sink.Update(a3)
+		sink.Delete(a3)
+		sink.Add(a4)
+		time.Sleep(time.Hour)
+		events.check(t, onInitialAdd(a1), onUpdate(a1, a3), onDelete(a3), onAdd(a4))
+	})
+}
+
+func TestLateHandlersSeeStoreThenLaterChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		sink := inf.start(t.Context())
+		sink.Replace([]revision{a1})
+		sink.Update(a2)
+		synctest.Wait()
+
+		// More listeners and a change arrive during the first handler's replay.
+		first := recordEvents(inf, time.Minute)
+		synctest.Wait()
+		sink.Update(a3)
+		second := recordEvents(inf, time.Minute)
+		var q typedqueue.Queue[string]
+		inf.Feed(&q)
+
+		check.Advance(time.Minute)
+		if !q.Stats().Paused {
+			t.Error("Paused before replay to queue = false, want true")
+		}
+
+		inf.WaitSynced(t.Context())
+		first.check(t, onInitialAdd(a2))
+		second.check(t, onInitialAdd(a2))
+		checkFed(t, &q, fedBackground("a"))
+
+		time.Sleep(time.Hour)
+		first.check(t, onUpdate(a2, a3))
+		second.check(t, onUpdate(a2, a3))
+	})
+}
+
+func TestHandlerPanicEndsRun(t *testing.T) {
+	handlers := map[string]revisionHandler{
+		"OnAdd":    {OnAdd: func(string, revision, bool) { panic("boom") }},
+		"OnUpdate": {OnUpdate: func(string, revision, revision) { panic("boom") }},
+		"OnDelete": {OnDelete: func(string, revision) { panic("boom") }},
+	}
+	for name, h := range handlers {
+		check.Bubble(t, name, func(t *testing.T) {
+			inf := newWatchInformer()
+			inf.AddHandler(h)
+
+			sink := inf.start(t.Context())
+			sink.Replace([]revision{a1})
+			sink.Update(a2)
+			sink.Delete(a2)
+			checkRecoveredPanic(t, <-inf.result, "boom")
+		})
+	}
+}
+
+func TestHandlerPanicDuringReplayEndsRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		inf.start(t.Context()).Replace([]revision{a1})
+		synctest.Wait()
+
+		inf.AddHandler(handleAllWith(func(handlerCall) { panic("boom") }))
+		checkRecoveredPanic(t, <-inf.result, "boom")
+	})
+}
+
+func TestHandlerGoexitStopsInformerImmediately(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		inf.AddHandler(revisionHandler{OnAdd: func(string, revision, bool) { runtime.Goexit() }})
+		events := recordEvents(inf, 0)
+
+		// This context is never canceled, so a leaked Source fails the test.
+		inf.start(context.Background()).Replace([]revision{a1})
+		events.check(t)
+		check.Equal(t, "number of runs that returned", len(inf.result), 0)
+		check.ErrorIs(t, "WaitSynced()", inf.WaitSynced(t.Context()), errGoexit)
+	})
+}
