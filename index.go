@@ -141,7 +141,13 @@ func (m *indexedMap[K, V]) lookup(key K) (obj V, ok bool) {
 }
 
 func (m *indexedMap[K, V]) keys() []K {
-	keys := slices.Grow(maps.Keys(m.unindexed.m), m.records.len())
+	if m.records.len() == 0 {
+		return maps.Keys(m.unindexed.m)
+	}
+	keys := make([]K, 0, m.len())
+	for key := range m.unindexed.m {
+		keys = append(keys, key)
+	}
 	for key := range m.records.m {
 		keys = append(keys, key)
 	}
@@ -149,7 +155,13 @@ func (m *indexedMap[K, V]) keys() []K {
 }
 
 func (m *indexedMap[K, V]) values() []V {
-	objs := slices.Grow(maps.Values(m.unindexed.m), m.records.len())
+	if m.records.len() == 0 {
+		return maps.Values(m.unindexed.m)
+	}
+	objs := make([]V, 0, m.len())
+	for _, obj := range m.unindexed.m {
+		objs = append(objs, obj)
+	}
 	for _, r := range m.records.m {
 		objs = append(objs, r.obj)
 	}
