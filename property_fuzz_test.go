@@ -13,6 +13,9 @@ func FuzzQueue(f *testing.F) {
 	properties := []func(*rapid.T){
 		queueMatchesTextbook,
 		invariantHolds,
+		queueMatchesModel,
+		earliestRequestWins,
+		resultDecidesNextAttempt,
 		neverProcessedTwiceAtOnce,
 		noAddIsLost,
 		duplicatesCollapse,
@@ -33,20 +36,21 @@ func FuzzQueue(f *testing.F) {
 		highestPriorityComesFirst,
 		nothingDeliveredWhilePaused,
 	}
-	fuzzProperty(f, func(t *rapid.T) {
-		i := rapid.IntRange(0, len(properties)-1).Draw(t, "property")
-		properties[i](t)
+	fuzzProperties(f, properties)
+}
+
+// FuzzDeltaFIFO is like FuzzQueue for the FIFOs.
+func FuzzDeltaFIFO(f *testing.F) {
+	fuzzProperties(f, []func(*rapid.T){
+		deltasReplayToSourceState,
+		deltaFIFOMatchesModel,
+		fifoMatchesModel,
 	})
 }
 
-// FuzzDeltaFIFO is like FuzzQueue for DeltaFIFO.
-func FuzzDeltaFIFO(f *testing.F) {
-	fuzzProperty(f, deltasReplayToSourceState)
-}
-
-// fuzzProperty fuzzes property. It seeds the corpus with long inputs, because
-// rapid skips an input that ends before the property has drawn all its values.
-func fuzzProperty(f *testing.F, property func(*rapid.T)) {
+// fuzzProperties fuzzes properties. It seeds the corpus with long inputs, because
+// rapid skips an input that ends before a property has drawn all its values.
+func fuzzProperties(f *testing.F, properties []func(*rapid.T)) {
 	const numSeeds, seedSize = 2, 32 << 10
 	random := rand.NewChaCha8([32]byte{})
 	for range numSeeds {
@@ -54,5 +58,8 @@ func fuzzProperty(f *testing.F, property func(*rapid.T)) {
 		random.Read(seed)
 		f.Add(seed)
 	}
-	f.Fuzz(rapid.MakeFuzz(property))
+	f.Fuzz(rapid.MakeFuzz(func(t *rapid.T) {
+		i := rapid.IntRange(0, len(properties)-1).Draw(t, "property")
+		properties[i](t)
+	}))
 }
