@@ -154,6 +154,17 @@ func TestSnapshotListsPostponedItemAsHeldButNotFailing(t *testing.T) {
 	})
 }
 
+func TestSnapshotListsFailingItemAsFailingWhilePostponed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBackoffQueue()
+		addAndFail(t, q, "a")
+		addAndRun(q, RetryAfter(time.Hour, errDiskFull), "a")
+
+		want := []WaitingItem[string]{{Item: "a", DueIn: time.Hour, Failures: 1, Err: errDiskFull}}
+		check.Equal(t, "Failing", q.Snapshot(1).Failing, want, cmpopts.EquateErrors())
+	})
+}
+
 func TestSnapshotHasNoHeldOrScheduledItemsAfterShutDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newBackoffQueue()
