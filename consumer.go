@@ -122,23 +122,27 @@ func (c *consumer[T]) canFillLocked(n int) bool {
 	return q.ready.available < n && !ending && !outOfRoom
 }
 
-// waitResumed blocks while the queue is paused, unless c has stopped.
-func (c *consumer[T]) waitResumed() {
+// waitToContinue blocks while the queue is paused, and reports whether it was.
+// It returns those of attempts that may then start more work: none if c has
+// stopped, and otherwise all that have not been canceled.
+func (c *consumer[T]) waitToContinue(attempts []*attempt[T]) (live []*attempt[T], wasPaused bool) {
 	q := c.q
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.watchers.waitUntil(c.ctx, &q.mu, func() bool {
-		return q.pauses == 0 || q.phase == phaseDrained || c.finished
-	})
-}
 
-// mayContinue reports whether the attempt on item may start more work. It may
-// not if item has been canceled, or if get will never start another attempt.
-func (c *consumer[T]) mayContinue(item T) bool {
-	q := c.q
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.phase != phaseDrained && !c.stoppedLocked() && !q.attempts.get(item).canceled
+	wasPaused = q.pauses > 0
+	stopped := func() bool { return c.stoppedLocked() || q.phase == phaseDrained }
+	q.watchers.waitUntil(c.ctx, &q.mu, func() bool { return q.pauses == 0 || stopped() })
+	if stopped() {
+		return nil, wasPaused
+	}
+
+	for _, a := range attempts {
+		if !q.attempts.get(a.item).canceled {
+			live = append(live, a)
+		}
+	}
+	return live, wasPaused
 }
 
 // failures returns item's number of consecutive failures, whatever the Limiter.
