@@ -19,8 +19,6 @@ import (
 // ServeHTTP serves the page, under any path. It accepts these query parameters:
 //
 //	queue=NAME    show one queue in detail instead of the overview
-//	key=TEXT      with queue, show only the items that contain TEXT, among the
-//	              first 5000 of each list
 //	limit=N       show up to N rows of each list, from 1 to 1000; the default is 10
 //	refresh=off   do not refresh automatically
 //	format=json   respond with JSON
@@ -106,7 +104,7 @@ var securityHeaders = map[string]string{
 		"script-src " + hashSource(pageJS),
 		"style-src " + hashSource(pageCSS),
 		"connect-src 'self'",
-		"form-action 'self'",
+		"form-action 'none'",
 		"base-uri 'none'",
 		"frame-ancestors 'none'",
 	}, "; "),
@@ -128,13 +126,11 @@ func hashSource(content string) string {
 const (
 	defaultLimit = 10
 	maxLimit     = 1000
-	searchDepth  = 5000 // how much of each list a search covers
 )
 
 // requestParams holds the query parameters that [Page.ServeHTTP] describes.
 type requestParams struct {
 	Queue     string
-	Key       string
 	Limit     int
 	NoRefresh bool
 	JSON      bool
@@ -149,13 +145,9 @@ func parseParams(query string) (requestParams, error) {
 
 	p := requestParams{
 		Queue:     values.Get("queue"),
-		Key:       values.Get("key"),
 		Limit:     defaultLimit,
 		NoRefresh: values.Get("refresh") == "off",
 		JSON:      values.Get("format") == "json",
-	}
-	if p.Key != "" && p.Queue == "" {
-		return requestParams{}, errors.New("key requires queue")
 	}
 	if values.Get("refresh") != "" && !p.NoRefresh {
 		return requestParams{}, errors.New(`refresh must be "off" or omitted`)
@@ -211,9 +203,6 @@ func (p requestParams) url() string {
 	values := make(url.Values)
 	if p.Queue != "" {
 		values.Set("queue", p.Queue)
-	}
-	if p.Key != "" {
-		values.Set("key", p.Key)
 	}
 	if p.Limit != defaultLimit {
 		values.Set("limit", strconv.Itoa(p.Limit))

@@ -59,7 +59,7 @@ func checkSecurityHeaders(t *testing.T, h http.Header) {
 	hash := regexp.MustCompile(`'sha256-[A-Za-z0-9+/]{43}='`)
 	checkEqual(t, "policy", hash.ReplaceAllString(h.Get("Content-Security-Policy"), "HASH"),
 		"default-src 'none'; script-src HASH; style-src HASH; connect-src 'self'; "+
-			"form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
+			"form-action 'none'; base-uri 'none'; frame-ancestors 'none'")
 }
 
 func TestResponsesHaveStatusAndHeaders(t *testing.T) {
@@ -88,8 +88,7 @@ func TestResponsesHaveStatusAndHeaders(t *testing.T) {
 
 func TestInvalidParametersAreRejected(t *testing.T) {
 	for _, query := range []string{
-		"limit=0", "limit=1001", "limit=x", "refresh=on", "format=xml",
-		"queue=%zz", "key=a",
+		"limit=0", "limit=1001", "limit=x", "refresh=on", "format=xml", "queue=%zz",
 	} {
 		t.Run(query, func(t *testing.T) {
 			w := request(new(debugpage.Page), http.MethodGet, "/?"+query)
@@ -112,7 +111,7 @@ func TestOtherMethodsAreRejected(t *testing.T) {
 
 func TestOnlyLoopbackAndListedHostsAreServed(t *testing.T) {
 	p := &debugpage.Page{Hosts: []string{"Queues.example.com", "192.168.1.5", "fd00::5"}}
-	newQueue[string](t, p, "q").Add("secret")
+	newQueue[string](t, p, "q").AddAfter("secret", time.Hour)
 	requestAs := func(host string) *httptest.ResponseRecorder {
 		r := httptest.NewRequest(http.MethodGet, "/?queue=q", nil)
 		r.Host = host
@@ -198,7 +197,7 @@ func (slowItem) String() string {
 func TestReportsAreBuiltOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
-		newQueue[slowItem](t, p, "q").Add(slowItem{})
+		newQueue[slowItem](t, p, "q").AddAfter(slowItem{}, time.Hour)
 		began := time.Now()
 		var wg sync.WaitGroup
 		for range 8 {
@@ -218,9 +217,6 @@ func TestReportsAreBuiltOneAtATime(t *testing.T) {
 }
 
 func TestUntrustedTextIsEscaped(t *testing.T) {
-	// The filter form echoes its input, which may contain control characters.
-	formValue := regexp.MustCompile(` value="[^"]*"`)
-
 	for _, text := range []string{
 		"</title></style></script><script>alert(1)</script>",
 		`"><img src=x onerror=alert(1)>`,
@@ -237,13 +233,13 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 				startRunner(t, q, func(context.Context, string) error { return errors.New(text) })
 				time.Sleep(time.Millisecond)
 				q.Pause()
-				q.Add(text + "ready")
+				q.AddAfter(text+"scheduled", time.Hour)
 
-				search := url.Values{"queue": {text}, "key": {text}}.Encode()
-				for _, query := range []string{"", search} {
+				detail := url.Values{"queue": {text}}.Encode()
+				for _, query := range []string{"", detail} {
 					page := get(t, p, query)
 					checkShows(t, page, "1 paused", "1 stuck", "Failing 1")
-					if strings.Contains(formValue.ReplaceAllString(page, ""), text) {
+					if strings.Contains(page, text) {
 						t.Errorf("?%s contains the text unescaped", query)
 					}
 				}

@@ -78,18 +78,13 @@ func (r *report) merge(listOf func(*queueReport) list) table {
 
 // Note says what the table leaves out, if anything.
 func (t table) Note() string {
-	rows := formatCount(len(t.Items))
-	switch {
-	case len(t.Items) == t.Total:
+	switch len(t.Items) {
+	case t.Total:
 		return ""
-	case len(t.Items) == t.Params.Limit:
-		return "Showing the first " + rows + "."
-	case t.Params.Key == "":
-		return formatCount(t.Total-len(t.Items)) + " not listed."
-	case t.Total >= searchDepth:
-		return rows + " matching. Only the first " + formatCount(searchDepth) + " were searched."
+	case t.Params.Limit:
+		return "Showing the first " + formatCount(len(t.Items)) + "."
 	default:
-		return rows + " matching."
+		return formatCount(t.Total-len(t.Items)) + " not listed."
 	}
 }
 

@@ -63,11 +63,8 @@ func TestDebugPageShowsProblemsAsTheyOccur(t *testing.T) {
 		must(t, os.WriteFile("../../contrib/debugpage/overview.png", screenshot, 0o666))
 	}
 
-	tab.click("#queue-invoices")
-	tab.waitForText(".ready", "march")
-	tab.exec(`document.querySelector("[name=key]").value = "apr"`)
-	tab.click("form button")
-	tab.waitForText(".ready", "1 matching")
+	tab.click("#queue-orders")
+	tab.waitForText(".held", "pears")
 
 	server.Close()
 	tab.waitForText("#notice", "not responding")

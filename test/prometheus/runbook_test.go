@@ -42,7 +42,7 @@ func TestRunbookCommandsWork(t *testing.T) {
 
 	// Part of the output of each command, in the order of the runbook.
 	want := []string{
-		`workqueue_depth{name="orders & returns"} 1`,
+		`workqueue_processing{name="orders & returns"} 1`,
 		`"order-1"`,
 		"err=unavailable",
 		"err=unavailable",
@@ -72,7 +72,7 @@ func TestRunbookQuotesRealLogMessages(t *testing.T) {
 }
 
 // startInstance serves the endpoints that the runbook uses, for a queue with
-// one item, and returns their addresses.
+// one item in flight, and returns their addresses.
 func startInstance(t *testing.T, queueName string) (metricsAddr, debugAddr string) {
 	t.Helper()
 	registry := prometheus.NewRegistry()
@@ -82,6 +82,7 @@ func startInstance(t *testing.T, queueName string) (metricsAddr, debugAddr strin
 		t.Fatal(err)
 	}
 	q.Add("order-1")
+	q.Get()
 
 	metrics := httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	t.Cleanup(metrics.Close)
