@@ -15,6 +15,7 @@ const (
 	retention         = 5 * time.Minute    // how long samples are kept
 	rateWindow        = time.Minute        // the period that rates are averaged over
 	stalledAfter      = time.Minute        // how long ready items may go without a worker
+	outageItems       = 5                  // how many unsuccessful items make an outage
 	discardWindow     = time.Hour          // how long a discard counts as a problem
 )
 
@@ -101,6 +102,13 @@ func (o *observation) discardedRecently() bool {
 	return o.current.Discarded > 0 && o.age(o.lastDiscard) < discardWindow
 }
 
+// outage reports whether several items are failing or held, and none has
+// succeeded within rateWindow.
+func (o *observation) outage() bool {
+	s := o.current
+	return max(s.Failing, s.Held) >= outageItems && !s.Paused && successes(s) <= successes(o.baseline())
+}
+
 // postponedRecently reports whether an attempt may have returned RetryAfter
 // within rateWindow.
 func (o *observation) postponedRecently() bool {
@@ -145,8 +153,21 @@ func (o *observation) stalled() (stalled, known bool) {
 // A counter selects one of the counters of a sample.
 type counter func(sample) uint64
 
+// successes counts the attempts that have succeeded. Workers that call Get leave
+// Stats.Succeeded at zero, so for them it counts the attempts that had no other
+// result. That is an estimate, which can decrease.
+func successes(s sample) uint64 {
+	if s.Succeeded > 0 {
+		return s.Succeeded
+	}
+	return s.Completed - min(s.Completed, s.Retries+s.Postponed+s.Discarded)
+}
+
 // rate returns the increase of c per second between two samples.
 func (c counter) rate(from, to sample) float64 {
+	if c(to) < c(from) {
+		return 0
+	}
 	return float64(c(to)-c(from)) / to.at.Sub(from.at).Seconds()
 }
 

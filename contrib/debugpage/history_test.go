@@ -96,6 +96,70 @@ func TestDiscardsAreReportedForAnHour(t *testing.T) {
 	})
 }
 
+func TestFailuresWithoutSuccessAreAnOutage(t *testing.T) {
+	for name, result := range map[string]error{
+		"failing":   errors.New("unavailable"),
+		"postponed": typedqueue.RetryAfter(time.Hour, nil),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := new(debugpage.Page)
+				q := newQueue[string](t, p, "orders")
+				start(t, p.Record)
+				startRunner(t, q, func(_ context.Context, item string) error {
+					if item == "good" {
+						return nil
+					}
+					return result
+				})
+
+				q.AddAll("a", "b", "c", "d")
+				time.Sleep(time.Minute + time.Second/2)
+				checkOmits(t, get(t, p, ""), "outage")
+
+				q.Add("e")
+				synctest.Wait()
+				checkShows(t, get(t, p, ""), "1 in an outage – Queues", "1 queue is in an outage", "orders outage")
+
+				q.Add("good")
+				time.Sleep(59 * time.Second)
+				checkOmits(t, get(t, p, ""), "outage")
+
+				time.Sleep(2 * time.Second)
+				checkShows(t, get(t, p, ""), "1 queue is in an outage")
+
+				q.Pause()
+				checkOmits(t, get(t, p, ""), "outage")
+			})
+		})
+	}
+}
+
+func TestSuccessesOfHandWrittenWorkersAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[int](t, p, "q")
+		q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[int](time.Hour, time.Hour)
+		q.AddAll(1, 2, 3, 4, 5, 6)
+		for range 5 {
+			item, _ := q.Get()
+			q.AddRateLimited(item)
+			q.Done(item)
+		}
+		checkShows(t, get(t, p, ""), "q outage failing")
+
+		time.Sleep(10 * time.Second)
+		item, _ := q.Get()
+		q.Done(item)
+		checkShows(t, get(t, p, ""), queueColumns+" q failing – 0 0 0 5 5 0 0.00 0.10")
+
+		// A failure outside of any attempt lowers the estimate.
+		time.Sleep(time.Minute)
+		q.AddRateLimited(7)
+		checkShows(t, get(t, p, ""), "0 0 0 6 6 0 0.02 0.00")
+	})
+}
+
 func TestSamplesExpireAfterFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)
@@ -124,7 +188,8 @@ func TestPageShowsGaugesAndRates(t *testing.T) {
 			Held:       4,
 			Failing:    5,
 			Adds:       60,
-			Completed:  70,
+			Completed:  90,
+			Succeeded:  70,
 		}
 		for _, query := range []string{"", "queue=q"} {
 			checkShows(t, get(t, p, query), queueColumns+" q failing – 1 2 3 4 5 0 6.00 7.00")

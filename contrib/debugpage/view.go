@@ -110,11 +110,19 @@ func (qr *queueReport) Gauge(n int) string {
 	return formatCount(n)
 }
 
-func adds(s sample) uint64      { return s.Adds }
-func completed(s sample) uint64 { return s.Completed }
+func adds(s sample) uint64 { return s.Adds }
 
-func (qr *queueReport) AddRate() string        { return qr.rate(adds) }
-func (qr *queueReport) CompletionRate() string { return qr.rate(completed) }
+// AddRate formats the number of additions per second.
+func (qr *queueReport) AddRate() string { return qr.rate(adds) }
+
+// SuccessRate formats the number of successful attempts per second.
+func (qr *queueReport) SuccessRate() string {
+	// The Retries of a client-go queue include AddAfter, so there is no estimate.
+	if qr.StatsOnly && qr.Stats.Succeeded == 0 {
+		return noValue
+	}
+	return qr.rate(successes)
+}
 
 func (qr *queueReport) rate(c counter) string {
 	if rate, ok := qr.observation.recentRate(c); ok {
@@ -137,7 +145,7 @@ func (qr *queueReport) Counters() []counterRow {
 		row("Adds", "additions that made an item dirty, including retries", adds),
 		row("Deduplicated", "additions that caused no further attempt", func(s sample) uint64 { return s.Deduplicated }),
 		row("Rejected", "additions that a shutdown or Capacity prevented", func(s sample) uint64 { return s.Rejected }),
-		row("Completed", "attempts that ended, whatever their result", completed),
+		row("Completed", "attempts that ended, whatever their result", func(s sample) uint64 { return s.Completed }),
 		row("Succeeded", "attempts that a Runner or Pop saw succeed", func(s sample) uint64 { return s.Succeeded }),
 		row("Retries", "failures that led to a retry", func(s sample) uint64 { return s.Retries }),
 		row("Postponed", "attempts that returned RetryAfter", func(s sample) uint64 { return s.Postponed }),
