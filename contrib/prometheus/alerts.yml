@@ -3,45 +3,24 @@
 groups:
 - name: workqueue
   rules:
-  # Several items are failing, postponed or discarded, and at most a tenth of the
-  # recent attempts succeeded. There may have been no recent attempt at all, if
-  # every item is held or gone.
+  # Nothing succeeds, and several items are failing, postponed or discarded.
   #
-  # The conditions on plain totals cover an instance that met the outage before
-  # it was first scraped, which increase cannot see. The ratio does without
-  # workqueue_succeeded_total, because workers that call Get leave it at zero.
+  # Workers that call Get leave workqueue_succeeded_total at zero. Their
+  # successes show as attempts that were not retried, hence the unless.
   - alert: WorkQueueOutage
     expr: |
-      (
-        workqueue_failing >= 5
-        or (
-          workqueue_depth + workqueue_processing + workqueue_held >= 5
-          and (
-            increase(workqueue_postponed_total[1h]) >= 5
-            or (workqueue_postponed_total >= 5 and workqueue_succeeded_total == 0)
-          )
-        )
-        or (
-          workqueue_held >= 5 and workqueue_postponed_total >= 5
-          unless last_over_time(workqueue_postponed_total[1d] offset 1h)
-        )
-        or increase(workqueue_discarded_total[10m]) >= 10
-        or (
-          workqueue_discarded_total >= 10 and workqueue_succeeded_total == 0
-          unless workqueue_discarded_total offset 10m
-        )
-      )
+      rate(workqueue_succeeded_total[3m]) == 0
       and workqueue_paused == 0
-      unless (
-        rate(workqueue_retries_total[3m])
-        + rate(workqueue_postponed_total[3m])
-        + rate(workqueue_discarded_total[3m])
-      ) / rate(workqueue_completed_total[3m]) < 0.9
+      and (
+        (workqueue_failing >= 5 unless rate(workqueue_retries_total[3m]) < 0.99 * rate(workqueue_completed_total[3m]))
+        or (workqueue_postponed_total > 0 and workqueue_depth + workqueue_processing + workqueue_held >= 5)
+        or increase(workqueue_discarded_total[10m]) >= 10
+      )
     for: 2m
     labels:
       severity: critical
     annotations:
-      summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} is failing, postponing or discarding nearly all its work.'
+      summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} is failing, postponing or discarding all its work.'
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueueoutage
 
   # Depth is deliberately ignored. A queue that is cut off from its source, such

@@ -1,6 +1,8 @@
 package prometheus_test
 
 import (
+	"context"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,10 +43,62 @@ func TestOutageIsCriticalWithinFiveMinutes(t *testing.T) {
 					addItems(q, 20)
 					startRunner(t, q, outage(begin, time.Hour, p.err))
 				})
+				if p.name == "discarded" && begin == 0 {
+					// No increase is visible, and no item is left to fail.
+					r.check(t, firing, p.warning)
+					return
+				}
 				r.check(t, firingCritical, "WorkQueueOutage")
 			})
 		}
 	}
+}
+
+func TestHangingBackendIsCriticalWithinFiveMinutesGivenTimeout(t *testing.T) {
+	r := record(t, 5*time.Minute, func(t *testing.T, q *queue) {
+		addItems(q, 20)
+		runner := typedqueue.Runner[string]{
+			Queue:   q,
+			Timeout: 30 * time.Second,
+			Process: func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				return ctx.Err()
+			},
+			Logger: slog.New(slog.DiscardHandler),
+		}
+		go runner.Run(t.Context())
+	})
+	r.check(t, firingCritical, "WorkQueueOutage")
+}
+
+func TestManyBadItemsAreNoOutageWhileOthersSucceed(t *testing.T) {
+	for name, startWorkers := range map[string]func(*testing.T, *queue, func(string) error){
+		"Runner":       startRunner,
+		"hand-written": startHandWrittenWorker,
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := record(t, 15*time.Minute, func(t *testing.T, q *queue) {
+				addItems(q, 500)
+				q.Add("good")
+				startWorkers(t, q, func(item string) error {
+					if item != "good" {
+						return errUnavailable
+					}
+					q.AddAfter(item, time.Second)
+					return nil
+				})
+			})
+			r.check(t, everFired, "WorkQueueItemsFailing")
+		})
+	}
+}
+
+func TestOutageOfHandWrittenWorkerIsCritical(t *testing.T) {
+	r := record(t, 5*time.Minute, func(t *testing.T, q *queue) {
+		addItems(q, 20)
+		startHandWrittenWorker(t, q, func(string) error { return errUnavailable })
+	})
+	r.check(t, firingCritical, "WorkQueueOutage")
 }
 
 func TestOutageOfSlowBackendIsCritical(t *testing.T) {
@@ -232,6 +286,25 @@ func TestEveryAlertIsDocumented(t *testing.T) {
 
 // A workload starts the producers and workers of a queue.
 type workload func(*testing.T, *queue)
+
+// startHandWrittenWorker is like startRunner, but uses the loop of client-go.
+func startHandWrittenWorker(t *testing.T, q *queue, process func(item string) error) {
+	t.Cleanup(q.ShutDown)
+	go func() {
+		for {
+			item, shutdown := q.Get()
+			if shutdown {
+				return
+			}
+			if err := process(item); err != nil {
+				q.AddRateLimited(item)
+			} else {
+				q.Forget(item)
+			}
+			q.Done(item)
+		}
+	}()
+}
 
 func hungWorker(t *testing.T, q *queue) {
 	q.Add("stuck")
