@@ -104,7 +104,7 @@ func (r *retries[T]) record(a *attempt[T], policy retryPolicy, seed backoffSeed)
 		// The result is ignored.
 	case !a.succeeded():
 		r.recordUnsuccessful(a, info.rank, policy, seed)
-	case info.retried:
+	case info.requeued:
 		// The worker has called AddRateLimited and returned nil. Counting that
 		// as a success would reset the backoff at every attempt.
 	default:
@@ -117,26 +117,29 @@ func (r *retries[T]) record(a *attempt[T], policy retryPolicy, seed backoffSeed)
 }
 
 // requeueAfter implements RequeueAfter.
-func (r *retries[T]) requeueAfter(item T, at rank, delay time.Duration) {
+func (r *retries[T]) requeueAfter(item T, rk rank, delay time.Duration) {
 	switch {
 	case r.q.dirty.Contains(item):
 		// The next attempt will decide when to run again.
 	case delay <= 0:
-		r.retry(item, at, hold{end: now()})
+		r.markDirtyAndHold(item, rk, hold{end: now()})
 	case r.q.admitLocked(1):
-		r.q.periodicLocked().insert(item, at, now().add(delay))
+		r.q.periodicLocked().insert(item, rk, now().add(delay))
 	}
 }
 
 // recordUnsuccessful implements record for an attempt that did not succeed.
-func (r *retries[T]) recordUnsuccessful(a *attempt[T], at rank, policy retryPolicy, seed backoffSeed) {
+func (r *retries[T]) recordUnsuccessful(a *attempt[T], rk rank, policy retryPolicy, seed backoffSeed) {
 	d, h := decide(a.result, r.histories.get(a.item), policy.maxAttempts)
-	h.group = at.group
+	h.group = rk.group
 
 	// An Add during a discarded attempt is new work, so it survives the discard,
 	// and backs off as it would after any other failure.
+	addSurvives := d.action == actionDiscard && r.q.dirty.Contains(a.item)
+	needsBackoff := d.action == actionRetry || (addSurvives && !policy.retryOnAdd)
+
 	until := firmHold(seed.start.add(a.result.retryAfter))
-	if d.action == actionRetry || (d.action == actionDiscard && r.q.dirty.Contains(a.item) && !policy.retryOnAdd) {
+	if needsBackoff {
 		delay := r.chargeLimiter(a.item, d.streak, seed.jitter)
 		until.end = max(until.end, seed.start.add(delay))
 		if !policy.retryOnAdd {
@@ -150,12 +153,12 @@ func (r *retries[T]) recordUnsuccessful(a *attempt[T], at rank, policy retryPoli
 		r.discard(a.item, until.end)
 	case actionRetry:
 		r.countRetry()
-		r.retry(a.item, at, until)
+		r.markDirtyAndHold(a.item, rk, until)
 	case actionPostpone:
 		r.stats.Postponed++
-		r.retry(a.item, at, until)
+		r.markDirtyAndHold(a.item, rk, until)
 	case actionRestore:
-		r.retry(a.item, at, until)
+		r.markDirtyAndHold(a.item, rk, until)
 	}
 
 	a.decision = d

@@ -33,7 +33,7 @@ func (q *Queue[T]) clearDirtyLocked(item T) bool {
 	r := q.ranks.take(item)
 	if wasReady {
 		q.ready.remove(item, r)
-		q.clock.stop(item)
+		q.stopwatch.stop(item)
 	}
 	if !q.processing.Contains(item) {
 		q.remaining--

@@ -16,8 +16,9 @@ type consumer[T comparable] struct {
 	policy retryPolicy
 
 	// The queue's mutex guards the fields below.
-	finished bool    // finish has returned, so no attempt starts
-	emptyAt  instant // when waitBatch last knew that no item was available
+	stopFinishingLocked func()  // set by finish, for close
+	finished            bool    // finish has returned, so no attempt starts
+	emptyAt             instant // when waitBatch last knew that no item was available
 }
 
 // newConsumer returns a consumer of q. The caller
@@ -30,24 +31,24 @@ func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPoli
 	q.consumers++
 	if q.consumers == 1 {
 		for item := range q.processing {
-			q.disclaimLocked(item)
+			q.noteGetLocked(item)
 		}
 	}
 	return &consumer[T]{q: q, ctx: ctx, policy: policy, emptyAt: now()}
 }
 
-// isClaimedLocked reports whether a consumer will end the attempt on item, so that
-// Done must not. While a queue has consumers, they claim every attempt that has
-// not been disclaimed. Marking theirs instead would cost each a map entry.
-func (q *Queue[T]) isClaimedLocked(item T) bool {
-	return q.consumers > 0 && !q.attempts.get(item).disclaimed
+// awaitsDoneLocked reports whether item has an attempt in flight that is for Done
+// to end, rather than for a consumer.
+func (q *Queue[T]) awaitsDoneLocked(item T) bool {
+	return q.processing.Contains(item) && (q.consumers == 0 || q.attempts.get(item).fromGet)
 }
 
-// disclaimLocked records that the attempt on item is for Done to end.
-func (q *Queue[T]) disclaimLocked(item T) {
+// noteGetLocked records that the attempt on item comes from Get. The note costs a
+// map entry, so it is made only if there are consumers to tell it from.
+func (q *Queue[T]) noteGetLocked(item T) {
 	if q.consumers > 0 {
 		info := q.attempts.get(item)
-		info.disclaimed = true
+		info.fromGet = true
 		q.attempts.set(item, info)
 	}
 }
@@ -56,9 +57,9 @@ func (c *consumer[T]) stoppedLocked() bool {
 	return c.finished || c.ctx.Err() != nil
 }
 
-// get starts attempts on up to n items, and appends them to batch. If block is
-// set, it waits for the first, and appends none only if c has stopped.
-func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
+// get waits for an item, starts attempts on up to n, and appends them to batch.
+// It appends none only if c has stopped.
+func (c *consumer[T]) get(batch []attempt[T], n int) []attempt[T] {
 	q := c.q
 	q.mu.Lock()
 	defer q.unlockAndWake()
@@ -66,20 +67,34 @@ func (c *consumer[T]) get(batch []attempt[T], n int, block bool) []attempt[T] {
 	// Unlike Get, keep waiting after a shutdown, because another's Done may still
 	// make an item ready. finish wakes us, which is much cheaper than watching
 	// c.ctx during each wait.
-	for block && !q.canGetLocked() && !c.stoppedLocked() {
+	for !q.canGetLocked() && !c.stoppedLocked() {
 		q.getters.wait(context.Background(), &q.mu)
 	}
+	return c.fillLocked(batch, n)
+}
+
+// tryGet is like get but does not wait.
+func (c *consumer[T]) tryGet(batch []attempt[T], n int) []attempt[T] {
+	q := c.q
+	q.mu.Lock()
+	defer q.unlockAndWake()
+
+	batch = c.fillLocked(batch, n)
+	if q.ready.available == 0 {
+		c.emptyAt = now()
+	}
+	return batch
+}
+
+func (c *consumer[T]) fillLocked(batch []attempt[T], n int) []attempt[T] {
+	q := c.q
 	if c.stoppedLocked() {
 		q.wakeGetterLocked() // we may have been woken for an item
 		return batch
 	}
-
 	for len(batch) < n && q.canGetLocked() {
 		item, _, waited := q.getLocked()
 		batch = append(batch, attempt[T]{item: item, waited: waited})
-	}
-	if !block && q.ready.available == 0 {
-		c.emptyAt = now()
 	}
 	return batch
 }
@@ -95,13 +110,13 @@ func (c *consumer[T]) waitBatch(n int, maxWait time.Duration) bool {
 	for !c.stoppedLocked() {
 		switch timeLeft := now().until(c.emptyAt.add(maxWait)); {
 		case q.ready.available == 0:
-			q.watchers.wait(context.Background(), &q.mu)
+			q.changeWaiters.wait(context.Background(), &q.mu)
 			c.emptyAt = now()
 		case !q.deliveringLocked():
-			q.watchers.wait(context.Background(), &q.mu)
+			q.changeWaiters.wait(context.Background(), &q.mu)
 		case timeLeft > 0 && c.canFillLocked(n):
 			ctx, cancel := context.WithTimeout(c.ctx, timeLeft)
-			q.watchers.waitUntil(ctx, &q.mu, func() bool {
+			q.changeWaiters.waitUntil(ctx, &q.mu, func() bool {
 				return c.finished || q.ready.available == 0 || !c.canFillLocked(n)
 			})
 			cancel()
@@ -132,7 +147,7 @@ func (c *consumer[T]) waitToContinue(attempts []*attempt[T]) (live []*attempt[T]
 
 	wasPaused = q.pauses > 0
 	stopped := func() bool { return c.stoppedLocked() || q.phase == phaseDrained }
-	q.watchers.waitUntil(c.ctx, &q.mu, func() bool { return q.pauses == 0 || stopped() })
+	q.changeWaiters.waitUntil(c.ctx, &q.mu, func() bool { return q.pauses == 0 || stopped() })
 	if stopped() {
 		return nil, wasPaused
 	}
@@ -170,7 +185,7 @@ func (c *consumer[T]) recordLocked(batch []attempt[T]) {
 		if !a.succeeded() && seed.start == 0 {
 			seed = backoffSeed{start: now(), jitter: rand.Float64()}
 		}
-		a.worked = c.q.clock.read(a.item)
+		a.worked = c.q.stopwatch.read(a.item)
 		c.q.retries.record(a, c.policy, seed)
 		a.recorded = true
 	}
@@ -203,7 +218,7 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 	q.mu.Lock()
 	defer q.unlockAndWake()
 
-	q.finishers++
+	c.stopFinishingLocked = q.startFinishingLocked()
 	q.waitFinishedLocked(c.ctx, func() bool {
 		return q.phase == phaseDrained || (untilPaused && q.pauses > 0)
 	})
@@ -220,5 +235,5 @@ func (c *consumer[T]) close() {
 	c.q.mu.Lock()
 	defer c.q.unlockAndWake()
 	c.q.consumers--
-	c.q.stopFinishingLocked()
+	c.stopFinishingLocked()
 }

@@ -22,9 +22,9 @@ type layer[T comparable] interface {
 	addSnapshot(s *Snapshot[T], n int)
 }
 
-// catchUp is called by the timers of the layers. It serves all layers at once,
+// onTimer is called by the timers of the layers. It serves all layers at once,
 // so that no worker can run between two events that are due together.
-func (q *Queue[T]) catchUp() {
+func (q *Queue[T]) onTimer() {
 	q.mu.Lock()
 	defer q.unlockAndWake()
 	q.catchUpLocked()
@@ -37,7 +37,8 @@ func (q *Queue[T]) catchUpLocked() {
 }
 
 // holdLocked keeps item from becoming ready until releaseLocked is called. The
-// item must not be ready, and need not be dirty.
+// item must not be ready. If it is not dirty either, the hold has no effect
+// until it is added.
 func (q *Queue[T]) holdLocked(item T) {
 	q.held.Insert(item)
 }

@@ -22,7 +22,7 @@ func (p *pool[T]) getPaced(batch []attempt[T]) []attempt[T] {
 		}
 
 		// If the items have gone, forfeit the token rather than block holding it.
-		batch = p.queue.get(batch, p.config.BatchSize, false)
+		batch = p.queue.tryGet(batch, p.config.BatchSize)
 	}
 	return batch
 }

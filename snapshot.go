@@ -77,9 +77,10 @@ type GroupStats struct {
 // Snapshot returns the first n elements of each list of a [Snapshot]. It panics
 // if n is not positive.
 //
-// The queue stays locked while Snapshot copies those elements and scans every
-// group, failing item and attempt in flight. That takes tens of milliseconds per
-// million of them, so use [Queue.Stats] for metrics.
+// The queue stays locked while Snapshot scans its groups, its failing items and
+// its attempts in flight, and skips any items that have just been canceled or
+// discarded. That takes about 50 ms per million failing items, and up to a second
+// per million groups, so use [Queue.Stats] for metrics.
 func (q *Queue[T]) Snapshot(n int) Snapshot[T] {
 	if n <= 0 {
 		panic("typedqueue: non-positive snapshot size")
@@ -132,7 +133,7 @@ func (q *Queue[T]) firstReadyLocked(n int) []T {
 func (q *Queue[T]) oldestAttemptsLocked(n int) []ProcessingItem[T] {
 	oldest := newTopN(n, func(a, b ProcessingItem[T]) int { return cmp.Compare(b.Age, a.Age) })
 	for item := range q.processing {
-		oldest.add(ProcessingItem[T]{Item: item, Age: q.clock.read(item), Dirty: q.dirty.Contains(item)})
+		oldest.add(ProcessingItem[T]{Item: item, Age: q.stopwatch.read(item), Dirty: q.dirty.Contains(item)})
 	}
 	return oldest.sorted()
 }
