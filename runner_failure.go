@@ -48,7 +48,7 @@ type IncompleteError[T comparable] struct {
 	// unspecified order. They are still in the queue.
 	Remaining []T
 
-	// Cause is why the run ended early: the cause of its context,
+	// Cause is or wraps why the run ended early: the cause of its context,
 	// [ErrShutDown], the error of RunWhile's producer, or an error as described
 	// at [Runner.Run]. It is nil if no work was cut short.
 	Cause error
