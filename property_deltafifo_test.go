@@ -16,7 +16,7 @@ import (
 // However often attempts fail, a consumer receives every change to an object
 // once, in the order in which the changes were made.
 func TestPropertyDeltasKeepTheirOrder(t *testing.T) {
-	rapid.Check(t, deltasKeepTheirOrder)
+	checkProperty(t, deltasKeepTheirOrder)
 }
 
 func deltasKeepTheirOrder(t *rapid.T) {
@@ -28,7 +28,8 @@ func deltasKeepTheirOrder(t *rapid.T) {
 	update := func(t *rapid.T) {
 		obj := source.put(drawItem(t))
 		q.Update(obj)
-		undelivered[obj.Key] = append(undelivered[obj.Key], typedqueue.Delta[simObject]{Type: typedqueue.Updated, Object: obj})
+		delta := typedqueue.Delta[simObject]{Type: typedqueue.Updated, Object: obj}
+		undelivered[obj.Key] = append(undelivered[obj.Key], delta)
 	}
 
 	repeatActions(t, map[string]func(*rapid.T){
@@ -49,7 +50,7 @@ func deltasKeepTheirOrder(t *rapid.T) {
 
 // Consecutive deletions of an object are delivered as one.
 func TestPropertyDeletionsCollapse(t *testing.T) {
-	rapid.Check(t, deletionsCollapse)
+	checkProperty(t, deletionsCollapse)
 }
 
 func deletionsCollapse(t *rapid.T) {
@@ -74,7 +75,7 @@ func deletionsCollapse(t *rapid.T) {
 // HasSynced becomes true when the last key of the initial list has succeeded,
 // whatever else is written in the meantime.
 func TestPropertyHasSyncedFollowsInitialList(t *testing.T) {
-	rapid.Check(t, hasSyncedFollowsInitialList)
+	checkProperty(t, hasSyncedFollowsInitialList)
 }
 
 func hasSyncedFollowsInitialList(t *rapid.T) {
@@ -121,7 +122,7 @@ func deltaFIFOMatchesModel(t *rapid.T) {
 			q.Transform = transform
 		}
 		if rapid.Bool().Draw(t, "KnownObjects") {
-			m.known = make(knownObjects)
+			m.known = make(objectMap)
 			m.known.replace(drawObjects(t))
 			q.KnownObjects = m.known
 		}
@@ -200,7 +201,7 @@ func cloneAndClear(deltas modelDeltas) modelDeltas {
 type deltaModel struct {
 	*fifoModel[modelDeltas]
 	coalesce bool
-	known    knownObjects // nil if KnownObjects is not set
+	known    objectMap // nil if KnownObjects is not set
 }
 
 // concat returns the changes of older and then those of newer.
@@ -278,25 +279,5 @@ func (m *deltaModel) resync() {
 		if _, pending := m.pending[key]; !pending && m.attempts[key] == nil && !m.isShutDown {
 			m.put(key, modelDeltas{{Type: typedqueue.Sync, Object: m.known[key]}})
 		}
-	}
-}
-
-// knownObjects implements KnownObjects. Unlike a Store, it lists its keys in a
-// predictable order.
-type knownObjects map[int]modelObject
-
-func (k knownObjects) Keys() []int {
-	return slices.Sorted(maps.Keys(k))
-}
-
-func (k knownObjects) Get(key int) (modelObject, bool) {
-	obj, ok := k[key]
-	return obj, ok
-}
-
-func (k knownObjects) replace(objs []modelObject) {
-	clear(k)
-	for _, obj := range objs {
-		k[obj.Key] = obj
 	}
 }

@@ -3,6 +3,7 @@ package typedqueue_test
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -86,13 +87,31 @@ func processNextOrSkip[T comparable](t *rapid.T, q *typedqueue.Queue[T]) T {
 	return item
 }
 
-// checkModel is like rapid.Check but tries several times as many test cases.
-// Those of a model are short, and each has only one configuration, first write
-// and shutdown.
+// brokenProperty is the name of the first property that has failed.
+var brokenProperty string
+
+// checkProperty calls rapid.Check, unless another property has already failed.
+// The containers and the models come first, and run on few goroutines. A bug
+// that they find could crash or hang a Runner, and bury their counterexample.
+func checkProperty(t *testing.T, property func(*rapid.T)) {
+	t.Helper()
+	if brokenProperty != "" {
+		t.Skipf("%s has failed; use -run to check this property on its own", brokenProperty)
+	}
+	defer func() {
+		if t.Failed() {
+			brokenProperty = t.Name()
+		}
+	}()
+	rapid.Check(t, property)
+}
+
+// checkModel is like checkProperty but tries five times as many test cases,
+// because each has only one configuration, one first write and one shutdown.
 func checkModel(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	for range 5 {
-		rapid.Check(t, property)
+		checkProperty(t, property)
 	}
 }
 
@@ -179,4 +198,24 @@ func drawObjects(t *rapid.T) []modelObject {
 		objs[i] = drawObject(t)
 	}
 	return objs
+}
+
+// An objectMap models a Store. It implements KnownObjects, and lists its keys in
+// a predictable order.
+type objectMap map[int]modelObject
+
+func (m objectMap) Keys() []int {
+	return slices.Sorted(maps.Keys(m))
+}
+
+func (m objectMap) Get(key int) (modelObject, bool) {
+	obj, ok := m[key]
+	return obj, ok
+}
+
+func (m objectMap) replace(objs []modelObject) {
+	clear(m)
+	for _, obj := range objs {
+		m[obj.Key] = obj
+	}
 }

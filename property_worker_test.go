@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,7 +25,7 @@ import (
 // group is at its limit, or for less than BatchWait. After a shutdown, Get does
 // not wait for an item to become ready.
 func TestPropertyNoWorkerIdles(t *testing.T) {
-	rapid.Check(t, noWorkerIdles)
+	checkProperty(t, noWorkerIdles)
 }
 
 func noWorkerIdles(t *rapid.T) {
@@ -78,7 +79,7 @@ func noWorkerIdles(t *rapid.T) {
 // Producers that use AddContext never overfill the queue, and none of them
 // waits while there is room.
 func TestPropertyProducersWaitOnlyWhileFull(t *testing.T) {
-	rapid.Check(t, producersWaitOnlyWhileFull)
+	checkProperty(t, producersWaitOnlyWhileFull)
 }
 
 func producersWaitOnlyWhileFull(t *rapid.T) {
@@ -115,7 +116,7 @@ func producersWaitOnlyWhileFull(t *rapid.T) {
 
 // No group ever has more than MaxPerGroup items processing.
 func TestPropertyGroupsKeepTheirLimit(t *testing.T) {
-	rapid.Check(t, groupsKeepTheirLimit)
+	checkProperty(t, groupsKeepTheirLimit)
 }
 
 func groupsKeepTheirLimit(t *rapid.T) {
@@ -141,7 +142,7 @@ func groupsKeepTheirLimit(t *rapid.T) {
 // An Add does not shorten a RetryAfter, the second that follows a discard or,
 // unless RetryOnAdd is set, the backoff of a Runner. Only Cancel does.
 func TestPropertyBackoffIsRespected(t *testing.T) {
-	rapid.Check(t, backoffIsRespected)
+	checkProperty(t, backoffIsRespected)
 }
 
 func backoffIsRespected(t *rapid.T) {
@@ -169,7 +170,7 @@ func backoffIsRespected(t *rapid.T) {
 // If a bad item fails every call that it is part of, the other items of those
 // batches still succeed, and only the bad ones are discarded.
 func TestPropertyOnlyBadItemsAreDiscarded(t *testing.T) {
-	rapid.Check(t, onlyBadItemsAreDiscarded)
+	checkProperty(t, onlyBadItemsAreDiscarded)
 }
 
 func onlyBadItemsAreDiscarded(t *rapid.T) {
@@ -221,4 +222,32 @@ func onlyBadItemsAreDiscarded(t *rapid.T) {
 		requireEqual(t, "discarded items", discarded, bad, cmpopts.SortSlices(cmp.Less[int]))
 		requireEqual(t, "Succeeded", int(q.Stats().Succeeded), numItems-len(bad))
 	})
+}
+
+// Whatever its Runners are doing, a queue's Snapshot has as many items in each
+// state as its Stats. The two kinds of scheduled items share one sorted list.
+func TestPropertySnapshotAgreesWithStats(t *testing.T) {
+	checkProperty(t, snapshotAgreesWithStats)
+}
+
+func snapshotAgreesWithStats(t *rapid.T) {
+	config := drawSimConfig(t)
+	config.useRunners = true
+	config.afterStep = func(t *rapid.T, q *typedqueue.RateLimitingQueue[int]) {
+		stats, all, first := q.Stats(), q.Snapshot(math.MaxInt), q.Snapshot(1)
+		requireEqual(t, "number of ready items", len(all.Ready), stats.Ready)
+		requireEqual(t, "number of processing items", len(all.Processing), stats.Processing)
+		requireEqual(t, "number of scheduled items", len(all.Scheduled), stats.Scheduled)
+		requireEqual(t, "number of failing items", len(all.Failing), stats.Failing)
+		if !q.ShuttingDown() {
+			requireEqual(t, "number of held items", len(all.Held), stats.Held)
+		}
+
+		soonestFirst := func(a, b typedqueue.WaitingItem[int]) int { return cmp.Compare(a.DueIn, b.DueIn) }
+		if !slices.IsSortedFunc(all.Scheduled, soonestFirst) {
+			t.Fatalf("scheduled items = %v, want the soonest first", all.Scheduled)
+		}
+		requireEqual(t, "scheduled items of Snapshot(1)", first.Scheduled, firstOf(all.Scheduled))
+	}
+	simulate(t, config)
 }

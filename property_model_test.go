@@ -2,6 +2,7 @@ package typedqueue_test
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"math"
 	"slices"
@@ -39,8 +40,12 @@ func queueMatchesModel(t *rapid.T) {
 			q.MaxPerGroup = m.maxPerGroup
 		}
 		var calls []callback
-		q.OnGet = func(item int, d time.Duration) { calls = append(calls, callback{"OnGet", item, d}) }
-		q.OnDone = func(item int, d time.Duration) { calls = append(calls, callback{"OnDone", item, d}) }
+		q.OnGet = func(item int, d time.Duration) {
+			calls = append(calls, callback{Name: "OnGet", Item: item, Duration: d})
+		}
+		q.OnDone = func(item int, d time.Duration) {
+			calls = append(calls, callback{Name: "OnDone", Item: item, Duration: d})
+		}
 
 		actions := queueActions(q, m)
 		actions[""] = func(t *rapid.T) { // after each of the others
@@ -118,15 +123,33 @@ func queueActions(q *typedqueue.RateLimitingQueue[int], m *queueModel) map[strin
 				m.get(t, item)
 			}
 		},
-		"Get": func(t *rapid.T) {
-			exhausted := m.isShutDown && len(m.ready) == 0
-			if !m.canGet() && !exhausted {
+		"GetWithPriority": func(t *rapid.T) {
+			if !m.canGet() && !m.exhausted() {
 				t.SkipNow() // it would block
 			}
 			item, priority, shutdown := q.GetWithPriority()
-			requireEqual(t, "shutdown from GetWithPriority", shutdown, exhausted)
+			requireEqual(t, "shutdown from GetWithPriority", shutdown, m.exhausted())
 			if !shutdown {
 				requireEqual(t, "priority from GetWithPriority", priority, m.items[item].priority)
+				m.get(t, item)
+			}
+		},
+		"GetContext": func(t *rapid.T) {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			var want error
+			switch {
+			case rapid.Bool().Draw(t, "canceled"):
+				cancel()
+				want = context.Canceled
+			case m.exhausted():
+				want = typedqueue.ErrShutDown
+			case !m.canGet():
+				t.SkipNow() // it would block
+			}
+			item, err := q.GetContext(ctx)
+			check.ErrorIs(t, "error from GetContext", err, want)
+			if err == nil {
 				m.get(t, item)
 			}
 		},
@@ -165,8 +188,8 @@ func firstOf[E any](s []E) []E {
 	return s[:min(len(s), 1)]
 }
 
-// requireSameSnapshot compares two snapshots. The lists whose ties may come in
-// any order are in the order of their items in want.
+// requireSameSnapshot compares two snapshots. Ties in Processing and Failing may
+// come in any order, so want has those two lists sorted by item.
 func requireSameSnapshot(t *rapid.T, got, want typedqueue.Snapshot[int]) {
 	type processing = typedqueue.ProcessingItem[int]
 	type waiting = typedqueue.WaitingItem[int]
@@ -179,11 +202,11 @@ func requireSameSnapshot(t *rapid.T, got, want typedqueue.Snapshot[int]) {
 	slices.SortFunc(got.Processing, func(a, b processing) int { return a.Item - b.Item })
 	slices.SortFunc(got.Failing, func(a, b waiting) int { return a.Item - b.Item })
 
-	requireEqual(t, "ready items", got.Ready, want.Ready)
-	requireEqual(t, "processing items", got.Processing, want.Processing)
-	requireEqual(t, "held items", got.Held, want.Held)
-	requireEqual(t, "scheduled items", got.Scheduled, want.Scheduled)
-	requireEqual(t, "failing items", got.Failing, want.Failing)
+	requireEqual(t, "ready items (those that are dirty, not processing and not held)", got.Ready, want.Ready)
+	requireEqual(t, "processing items (those between Get and Done)", got.Processing, want.Processing)
+	requireEqual(t, "held items (until the earliest request is due)", got.Held, want.Held)
+	requireEqual(t, "scheduled items (until the earliest AddAfter is due)", got.Scheduled, want.Scheduled)
+	requireEqual(t, "failing items (until Forget or Cancel)", got.Failing, want.Failing)
 	requireEqual(t, "groups", got.Groups, want.Groups)
 }
 
@@ -358,13 +381,18 @@ func (m *queueModel) canGet() bool {
 	return slices.ContainsFunc(m.ready, m.available)
 }
 
+// exhausted reports whether Get reports shutdown.
+func (m *queueModel) exhausted() bool {
+	return m.isShutDown && len(m.ready) == 0
+}
+
 // get lets the queue choose the item. property_order_test.go checks that choice.
 func (m *queueModel) get(t *rapid.T, item int) {
 	if !m.available(item) {
 		t.Fatalf("got item %d, which is not ready or whose group is at its limit", item)
 	}
 	it := &m.items[item]
-	m.calls = append(m.calls, callback{"OnGet", item, check.Elapsed() - it.since})
+	m.calls = append(m.calls, callback{Name: "OnGet", Item: item, Duration: check.Elapsed() - it.since})
 
 	it.dirty = false
 	it.processing = true
@@ -380,7 +408,7 @@ func (m *queueModel) done(item int) {
 		return
 	}
 	m.counters.Completed++
-	m.calls = append(m.calls, callback{"OnDone", item, check.Elapsed() - it.since})
+	m.calls = append(m.calls, callback{Name: "OnDone", Item: item, Duration: check.Elapsed() - it.since})
 
 	it.processing = false
 	it.attempt = attemptModel{}

@@ -23,7 +23,7 @@ import (
 // A scheduled item becomes ready exactly when it is due. Of several requests,
 // the earliest wins and causes the only addition.
 func TestPropertyEarliestRequestWins(t *testing.T) {
-	rapid.Check(t, earliestRequestWins)
+	checkProperty(t, earliestRequestWins)
 }
 
 func earliestRequestWins(t *rapid.T) {
@@ -62,7 +62,7 @@ func earliestRequestWins(t *rapid.T) {
 // However often an item fails, a limiter's delay never decreases, overflows or
 // exceeds its maximum. Forget resets it, and other items have no effect on it.
 func TestPropertyBackoffNeverDecreases(t *testing.T) {
-	rapid.Check(t, backoffNeverDecreases)
+	checkProperty(t, backoffNeverDecreases)
 }
 
 func backoffNeverDecreases(t *rapid.T) {
@@ -107,7 +107,7 @@ func backoffNeverDecreases(t *rapid.T) {
 // Without a Limiter, the queue counts failures itself. Its nominal backoff
 // doubles from a second to a minute, and the actual one is at least half of it.
 func TestPropertyDefaultBackoffDoubles(t *testing.T) {
-	rapid.Check(t, defaultBackoffDoubles)
+	checkProperty(t, defaultBackoffDoubles)
 }
 
 func defaultBackoffDoubles(t *rapid.T) {
@@ -139,7 +139,8 @@ func defaultBackoffDoubles(t *rapid.T) {
 			},
 			"": func(t *rapid.T) { // after each of the others
 				requireEqual(t, "NumRequeues()", q.NumRequeues(item), failures)
-				requireEqual(t, "whether it is persistently failing", q.Stats().PersistentlyFailing > 0, failures >= persistentFailures)
+				persistent := q.Stats().PersistentlyFailing > 0
+				requireEqual(t, "whether it is persistently failing", persistent, failures >= persistentFailures)
 			},
 		})
 		if q.Stats().Retries > 1 && !jittered {
@@ -157,7 +158,8 @@ func TestPropertyResultDecidesNextAttempt(t *testing.T) {
 func resultDecidesNextAttempt(t *rapid.T) {
 	rapid.SyncTest(t, func(t *rapid.T) {
 		const item = 1
-		q := &typedqueue.RateLimitingQueue[int]{Limiter: typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, maxSimDelay)}
+		q := new(typedqueue.RateLimitingQueue[int])
+		q.Limiter = typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, maxSimDelay)
 		m := &retryModel{
 			retryOnAdd:  rapid.Bool().Draw(t, "RetryOnAdd"),
 			maxAttempts: rapid.IntRange(0, 4).Draw(t, "MaxAttempts"),
@@ -196,6 +198,10 @@ func resultDecidesNextAttempt(t *rapid.T) {
 				q.AddRateLimited(item)
 				m.addRateLimited()
 			},
+			"Cancel": func(*rapid.T) {
+				q.Cancel(item)
+				m.cancel()
+			},
 			"Done": func(t *rapid.T) { // the Runner ends its own attempts
 				q.Done(item)
 				m.counters.UnmatchedDones++
@@ -233,6 +239,7 @@ func requireSameRetries(t *rapid.T, q *typedqueue.RateLimitingQueue[int], item i
 	}
 
 	snapshot := q.Snapshot(1)
+	requireEqual(t, "whether an attempt is in flight", len(snapshot.Processing) > 0, m.processing)
 	requireEqual(t, "held items", snapshot.Held, wantHeld, cmpopts.EquateErrors())
 	requireEqual(t, "scheduled items", snapshot.Scheduled, wantScheduled)
 	requireEqual(t, "NumRequeues()", q.NumRequeues(item), m.failures)
@@ -251,8 +258,9 @@ type retryModel struct {
 
 	processing bool
 	retried    bool          // AddRateLimited was called during this attempt
+	canceled   bool          // Cancel was called during this attempt
 	next       time.Duration // when the next attempt is due, or never
-	notBefore  time.Duration // no addition brings it forward beyond this
+	notBefore  time.Duration // no addition makes next earlier than this
 	periodic   bool          // next is the result of RequeueAfter
 	failures   int
 	err        error // of the latest attempt
@@ -288,7 +296,16 @@ func (m *retryModel) fail(err error) time.Duration {
 	return doubled(time.Second, m.failures-1)
 }
 
+func (m *retryModel) cancel() {
+	m.canceled = m.processing
+	m.next, m.notBefore, m.periodic = never, 0, false
+	m.failures, m.err = 0, nil
+}
+
 func (m *retryModel) addRateLimited() {
+	if m.canceled {
+		return
+	}
 	m.counters.Retries++
 	m.retried = true
 	m.request(m.fail(nil))
@@ -301,6 +318,8 @@ func (m *retryModel) finish(result error) {
 	var retryAfter *typedqueue.RetryAfterError
 	var requeue *typedqueue.RequeueAfterError
 	switch {
+	case m.canceled:
+		m.canceled = false // the result is ignored
 	case errors.As(result, &retryAfter):
 		m.counters.Postponed++
 		m.err = result

@@ -20,7 +20,7 @@ import (
 // A method of a work queue panics if its item is NaN, and an addition panics if
 // GroupBy does. Neither changes the queue.
 func TestPropertyInvalidItemChangesNothing(t *testing.T) {
-	rapid.Check(t, invalidItemChangesNothing)
+	checkProperty(t, invalidItemChangesNothing)
 }
 
 func invalidItemChangesNothing(t *rapid.T) {
@@ -57,12 +57,15 @@ func invalidItemChangesNothing(t *rapid.T) {
 			"NaN":         func(t *rapid.T) { requireRejected(t, drawMethod(t, methods), math.NaN(), state) },
 			"Ungroupable": func(t *rapid.T) { requireRejected(t, drawMethod(t, additions), ungroupable, state) },
 		})
+
+		q.ShutDown()
+		requireRejected(t, drawMethod(t, methods), math.NaN(), state)
 	})
 }
 
 // The same holds for a key that is NaN.
 func TestPropertyInvalidKeyChangesNothing(t *testing.T) {
-	rapid.Check(t, invalidKeyChangesNothing)
+	checkProperty(t, invalidKeyChangesNothing)
 }
 
 func invalidKeyChangesNothing(t *rapid.T) {
