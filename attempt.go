@@ -25,11 +25,12 @@ type decision struct {
 	streak int // consecutive failures or postponements, including this one
 }
 
-// An action is what a queue does with an item after an unsuccessful attempt.
+// An action is what a queue does with an item after an attempt.
 type action uint8
 
 const (
-	actionNone     action = iota // nothing, because the attempt succeeded or was canceled
+	actionNone     action = iota // nothing, because the result is ignored
+	actionForget                 // forget its failures, because it has succeeded
 	actionPostpone               // try again after the requested delay
 	actionRestore                // try again as if the attempt had not started
 	actionRetry                  // count a failure and try again after a backoff
@@ -108,6 +109,7 @@ func (r *retries[T]) record(a *attempt[T], policy retryPolicy, seed backoffSeed)
 		// The worker has called AddRateLimited and returned nil. Counting that
 		// as a success would reset the backoff at every attempt.
 	default:
+		a.decision = decision{action: actionForget}
 		r.stats.Succeeded++
 		r.forget(a.item)
 		if a.result != nil && a.result.requeue {

@@ -16,7 +16,7 @@ type consumer[T comparable] struct {
 	policy retryPolicy
 
 	// The queue's mutex guards the fields below.
-	stopFinishingLocked func()  // set by finish, for close
+	stopFinishingLocked func()  // if non-nil, close must call it
 	finished            bool    // finish has returned, so no attempt starts
 	emptyAt             instant // when waitBatch last knew that no item was available
 }
@@ -218,7 +218,9 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 	q.mu.Lock()
 	defer q.unlockAndWake()
 
-	c.stopFinishingLocked = q.startFinishingLocked()
+	if c.ctx.Err() == nil { // otherwise, leave the work of other consumers alone
+		c.stopFinishingLocked = q.startFinishingLocked()
+	}
 	q.waitFinishedLocked(c.ctx, func() bool {
 		return q.phase == phaseDrained || (untilPaused && q.pauses > 0)
 	})
@@ -235,5 +237,7 @@ func (c *consumer[T]) close() {
 	c.q.mu.Lock()
 	defer c.q.unlockAndWake()
 	c.q.consumers--
-	c.stopFinishingLocked()
+	if c.stopFinishingLocked != nil {
+		c.stopFinishingLocked()
+	}
 }

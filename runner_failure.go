@@ -98,7 +98,7 @@ func failureOf[T comparable](a *attempt[T]) Failure[T] {
 // discarded and have not succeeded since.
 type discardList[T comparable] struct {
 	limit int         // on the size of byItem
-	used  atomic.Bool // until this is set, a success needs no lock
+	used  atomic.Bool // until this is set, there is nothing to remove
 
 	mu      sync.Mutex // guards the fields below
 	byItem  *Heap[T, Failure[T]]
@@ -135,9 +135,6 @@ func (l *discardList[T]) add(f Failure[T]) {
 }
 
 func (l *discardList[T]) remove(item T) {
-	if !l.used.Load() {
-		return
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.byItem.Delete(item)

@@ -184,3 +184,21 @@ func TestIncompleteErrorMessageIsOneShortLine(t *testing.T) {
 		t.Errorf("Error() = %q, want one line of at most %d bytes", got, maxLength)
 	}
 }
+
+func TestSuccessOfCanceledAttemptDoesNotUndoDiscard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = func(_ context.Context, item string) error {
+			if check.Elapsed() == 0 {
+				r.Queue.Add(item)
+				return Terminal(errTest)
+			}
+			r.Queue.Cancel(item)
+			return nil
+		}
+
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{
+			Failed: []Failure[string]{{Item: "a", Err: errTest, Attempt: 1, RetryIn: time.Second, Discarded: true}},
+		})
+	})
+}

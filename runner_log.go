@@ -17,7 +17,8 @@ import (
 // to a whole batch is logged once per message, except that each discard gets a
 // line.
 func logAttempts[T comparable](l *runLog, batch []attempt[T], stopping bool) {
-	var lines []logLine[T]
+	var lines []*logLine[T]
+	byCause := make(map[logCause]*logLine[T])
 	for i := range batch {
 		a := &batch[i]
 		level, msg, ok := logMessage(a, stopping)
@@ -25,17 +26,17 @@ func logAttempts[T comparable](l *runLog, batch []attempt[T], stopping bool) {
 			continue
 		}
 
-		j := slices.IndexFunc(lines, func(line logLine[T]) bool {
-			return line.msg == msg && line.attempts[0].result == a.result
-		})
-		switch {
-		case a.decision.action == actionDiscard:
+		if a.decision.action == actionDiscard {
 			l.always(level, msg, logArgs([]*attempt[T]{a})...)
-		case j >= 0:
-			lines[j].attempts = append(lines[j].attempts, a)
-		default:
-			lines = append(lines, logLine[T]{level: level, msg: msg, attempts: []*attempt[T]{a}})
+			continue
 		}
+
+		cause := logCause{msg: msg, result: a.result}
+		if byCause[cause] == nil {
+			byCause[cause] = &logLine[T]{level: level, msg: msg}
+			lines = append(lines, byCause[cause])
+		}
+		byCause[cause].attempts = append(byCause[cause].attempts, a)
 	}
 
 	for _, line := range lines {
@@ -49,7 +50,13 @@ func logAttempts[T comparable](l *runLog, batch []attempt[T], stopping bool) {
 	}
 }
 
-// A logLine describes one or more attempts that have the same result.
+// A logCause is what the attempts of one line have in common.
+type logCause struct {
+	msg    string
+	result *result
+}
+
+// A logLine describes one or more attempts that have the same logCause.
 type logLine[T comparable] struct {
 	level    slog.Level
 	msg      string

@@ -38,17 +38,22 @@ const limitCheckInterval = time.Second
 // context has a deadline.
 func (p *pool[T]) waitToken() {
 	limiter := p.config.RateLimit
-	reservedLimit := limiter.Limit()
+	limit := limiter.Limit()
 	token := limiter.Reserve()
+	due := now().add(token.Delay())
 
 	for token.OK() && limiter.Limit() > 0 {
-		delay := token.Delay()
-		if limit := limiter.Limit(); limit > reservedLimit {
-			// A reservation is a debt of tokens, which is now repaid sooner.
-			seconds := -limiter.Tokens() / float64(limit)
-			delay = min(delay, time.Duration(seconds*float64(time.Second)))
+		if raised := limiter.Limit(); raised > limit {
+			// A reservation is a debt of tokens, which is now repaid sooner. Ours
+			// cannot exceed the limiter's total, which knows when the limit changed.
+			t := now()
+			debt := min(t.until(due).Seconds()*float64(limit), -limiter.Tokens())
+			due = min(due, t.add(time.Duration(debt/float64(raised)*float64(time.Second))))
+			limit = raised
 		}
-		if delay <= 0 {
+
+		delay := now().until(due)
+		if delay == 0 {
 			return
 		}
 		if !sleep(p.workCtx, min(delay, limitCheckInterval)) {

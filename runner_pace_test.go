@@ -493,3 +493,25 @@ func TestRateLimitRecoversFromBeingLowered(t *testing.T) {
 		check.Equal(t, "end of the run", check.Elapsed().Round(time.Second), 6*time.Second)
 	})
 }
+
+// The other users keep the limiter in debt, which is not the Runner's to repay.
+func TestRaisedRateLimitEndsWaitDespiteOtherUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[string]
+		r := newTestRunner("takes the token", "waits")
+		r.Process = backend.call
+		r.RateLimit = rate.NewLimiter(rate.Every(time.Hour), 1)
+		time.AfterFunc(time.Second/2, func() {
+			r.RateLimit.SetLimit(10)
+			for range 2 {
+				go func() {
+					for r.RateLimit.Wait(t.Context()) == nil {
+					}
+				}()
+			}
+		})
+
+		runToSuccess(t, r)
+		check.Between(t, "time of the second call", backend.starts[1], time.Second/2, 2*time.Second)
+	})
+}
