@@ -243,6 +243,14 @@ func snapshotAgreesWithStats(t *rapid.T) {
 			requireEqual(t, "number of held items", len(all.Held), stats.Held)
 		}
 
+		failing := 0
+		for _, g := range all.Groups {
+			failing += g.Failing
+		}
+		if config.grouped {
+			requireEqual(t, "failing items of all groups", failing, stats.Failing)
+		}
+
 		soonestFirst := func(a, b typedqueue.WaitingItem[int]) int { return cmp.Compare(a.DueIn, b.DueIn) }
 		if !slices.IsSortedFunc(all.Scheduled, soonestFirst) {
 			t.Fatalf("scheduled items = %v, want the soonest first", all.Scheduled)
