@@ -57,12 +57,17 @@ func (c *consumer[T]) stoppedLocked() bool {
 	return c.finished || c.ctx.Err() != nil
 }
 
-// get waits for an item, starts attempts on up to n, and appends them to batch.
-// It appends none only if c has stopped.
-func (c *consumer[T]) get(batch []attempt[T], n int) []attempt[T] {
+// next calls done for batch and then refills it, with the queue locked only once.
+// It waits for an item, and starts attempts on up to n. The result is empty only
+// if c has stopped.
+func (c *consumer[T]) next(batch []attempt[T], n int) []attempt[T] {
 	q := c.q
 	q.mu.Lock()
 	defer q.unlockAndWake()
+
+	c.doneLocked(batch)
+	batch = resetSlice(batch)
+	q.wakeLocked() // now, since we may be about to wait
 
 	// Unlike Get, keep waiting after a shutdown, because another's Done may still
 	// make an item ready. finish wakes us, which is much cheaper than watching
@@ -73,7 +78,8 @@ func (c *consumer[T]) get(batch []attempt[T], n int) []attempt[T] {
 	return c.fillLocked(batch, n)
 }
 
-// tryGet is like get but does not wait.
+// tryGet starts attempts on up to n items without waiting, and appends them to
+// batch.
 func (c *consumer[T]) tryGet(batch []attempt[T], n int) []attempt[T] {
 	q := c.q
 	q.mu.Lock()
@@ -99,7 +105,7 @@ func (c *consumer[T]) fillLocked(batch []attempt[T], n int) []attempt[T] {
 	return batch
 }
 
-// waitBatch blocks until get would return an item, and either n are available
+// waitBatch blocks until tryGet would return an item, and either n are available
 // or one may have been for maxWait. It takes nothing from the queue. It reports
 // false if c has stopped.
 func (c *consumer[T]) waitBatch(n int, maxWait time.Duration) bool {
@@ -195,7 +201,10 @@ func (c *consumer[T]) recordLocked(batch []attempt[T]) {
 func (c *consumer[T]) done(batch []attempt[T]) {
 	c.q.mu.Lock()
 	defer c.q.unlockAndWake()
+	c.doneLocked(batch)
+}
 
+func (c *consumer[T]) doneLocked(batch []attempt[T]) {
 	c.recordLocked(batch)
 	for i := range batch {
 		c.q.doneLocked(batch[i].item)

@@ -228,7 +228,7 @@ func TestGroupStopsFailingWhenItsItemsDo(t *testing.T) {
 	}
 }
 
-func TestPropertySmallSnapshotIsPrefixOfLargeOne(t *testing.T) {
+func TestSmallSnapshotIsPrefixOfLargeOne(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
 			q := RateLimitingQueue[int]{Limiter: fixedBackoff[int](time.Minute)}
