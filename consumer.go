@@ -18,11 +18,11 @@ type consumer[T comparable] struct {
 	// The queue's mutex guards the fields below.
 	stopFinishingLocked func()  // if non-nil, close must call it
 	finished            bool    // finish has returned, so no attempt starts
-	emptyAt             instant // when waitBatch last knew that no item was available
+	emptyAt             instant // when no item was last known to be available
 }
 
-// newConsumer returns a consumer of q. The caller
-// must call finish, and after its last attempt, close.
+// newConsumer returns a consumer of q. The caller must call finish and, after its
+// last attempt, close.
 func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPolicy) *consumer[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -241,7 +241,7 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 	return q.phase == phaseOpen && q.idleLocked()
 }
 
-// close lets the queue resume its periodic work.
+// close detaches c from the queue, which then resumes its periodic work.
 func (c *consumer[T]) close() {
 	c.q.mu.Lock()
 	defer c.q.unlockAndWake()
