@@ -191,7 +191,8 @@ func TestRetryAfterIsNotShortenedByAdd(t *testing.T) {
 			r := newTestRunner[string]()
 			r.RetryOnAdd = retryOnAdd
 			r.Process = backend.call
-			for _, at := range atSeconds(0, 1, 2, 3, 31) {
+			r.Queue.Add("a")
+			for _, at := range atSeconds(1, 2, 3, 31) {
 				time.AfterFunc(at, func() { r.Queue.Add("a") })
 			}
 

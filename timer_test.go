@@ -1,7 +1,9 @@
 package typedqueue
 
 import (
+	"context"
 	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +76,40 @@ func TestTimerExpiresSimultaneousDeadlinesInBatches(t *testing.T) {
 			check.Equal(t, "expired keys", expired, numberedItems(want))
 		}
 		check.Equal(t, "time of last batch", check.Elapsed(), time.Second)
+	})
+}
+
+// This test and the next rely on the race detector, which crashes if a timer
+// that is set for the present fires together with another timer of its bubble.
+func TestOverdueDeadlinesAreSafeInBubble(t *testing.T) {
+	inParallel(t, func() {
+		fired := make(chan struct{})
+		h := newTimerHeap[string](func() { fired <- struct{}{} })
+		h.set("a", now())
+		<-fired
+	})
+}
+
+func TestZeroSleepIsSafeInBubble(t *testing.T) {
+	inParallel(t, func() {
+		if !sleep(context.Background(), 0) {
+			t.Error("sleep(0) = false, want true")
+		}
+	})
+}
+
+// inParallel calls f many times from several goroutines of a bubble.
+func inParallel(t *testing.T, f func()) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		for range 4 {
+			wg.Go(func() {
+				for range 10_000 {
+					f()
+				}
+			})
+		}
+		wg.Wait()
 	})
 }
 
