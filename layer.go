@@ -25,8 +25,15 @@ type layer[T comparable] interface {
 // onTimer is called by the timers of the layers. It serves all layers at once,
 // so that no worker can run between two events that are due together.
 func (q *Queue[T]) onTimer() {
+	// Each layer with a backlog fires again at once. If all of those calls
+	// waited for the mutex, they would multiply and crowd out the workers.
+	if q.catchUpPending.Swap(true) {
+		return
+	}
+
 	q.mu.Lock()
 	defer q.unlockAndWake()
+	q.catchUpPending.Store(false)
 	q.catchUpLocked()
 }
 

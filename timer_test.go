@@ -79,6 +79,43 @@ func TestTimerExpiresSimultaneousDeadlinesInBatches(t *testing.T) {
 	})
 }
 
+// Two layers with backlogs fire two timers for each one that is served.
+func TestOnlyOneTimerWaitsForBusyQueue(t *testing.T) {
+	const numTimers = 100
+	var q Queue[string]
+	returned := make(chan struct{}, numTimers)
+
+	q.mu.Lock()
+	for range numTimers {
+		go func() {
+			q.onTimer()
+			returned <- struct{}{}
+		}()
+	}
+	for range numTimers - 1 {
+		<-returned
+	}
+	q.mu.Unlock()
+	<-returned
+}
+
+func TestSimultaneousBacklogsOfTwoLayersAreBothServed(t *testing.T) {
+	const numItems = 20 * maxExpirations
+	synctest.Test(t, func(t *testing.T) {
+		q := RateLimitingQueue[string]{Limiter: stubLimiter{delay: time.Second}}
+		items := distinctItems(numItems)
+		for _, item := range items[:numItems/2] {
+			q.AddAfter(item, time.Second)
+		}
+		for _, item := range items[numItems/2:] {
+			q.AddRateLimited(item)
+		}
+
+		check.Advance(time.Second)
+		check.Equal(t, "Len()", q.Len(), numItems)
+	})
+}
+
 // This test and the next rely on the race detector, which crashes if a timer
 // that is set for the present fires together with another timer of its bubble.
 func TestOverdueDeadlinesAreSafeInBubble(t *testing.T) {
