@@ -14,8 +14,8 @@ import (
 	"example.com/typedqueue/contrib/kube"
 )
 
-// Each test in this file is a row of DIFFERENCES.md about this package's metrics
-// or priority queue. It checks the outcome with both libraries.
+// Each test in this file is a scenario of DIFFERENCES.md about this package's
+// metrics or priority queue. It checks the outcome with both libraries.
 
 // A pair holds one value for the upstream library, which is client-go or
 // controller-runtime, and one for typedqueue.
