@@ -124,6 +124,8 @@ func (r *retries[T]) requeueAfter(item T, rk rank, delay time.Duration) {
 	case r.q.dirty.Contains(item):
 		// The next attempt will decide when to run again.
 	case delay <= 0:
+		// Unlike no hold at all, this one ends the item's cycle after a
+		// shutdown; see setHold.
 		r.markDirtyAndHold(item, rk, hold{end: now()})
 	case r.q.admitLocked(1):
 		r.q.periodicLocked().insert(item, rk, now().add(delay))

@@ -2,7 +2,8 @@ package typedqueue
 
 // This file decides how long a RateLimitingQueue holds an item.
 
-// A hold says how long an item is held. The zero value is no hold.
+// A hold says how long an item is held. The zero value is no hold. That of
+// AddRateLimited has a zero endIfAdd, so an Add ends it at once.
 type hold struct {
 	end      instant
 	endIfAdd instant // an Add brings the end forward to this time
@@ -15,7 +16,7 @@ func firmHold(end instant) hold {
 
 // combine returns the hold of a dirty item that has the hold h and is asked to
 // wait for other too. The earlier end wins, as if the later had been cut short by
-// an Add:
+// an Add, so the result never ends before either endIfAdd:
 //
 //	h                     other                 result
 //	none, after an Add    AddRateLimited, 10s   none

@@ -60,8 +60,8 @@ func (q *Queue[T]) unlockAndWake() {
 	q.mu.Unlock()
 }
 
-// wakeLocked wakes the goroutines that may now proceed. It leaves out getters
-// that are waiting for an item, one of which is woken for each.
+// wakeLocked wakes the goroutines that may now proceed. It does not wake
+// getters for ready items; enqueueLocked wakes one per item.
 func (q *Queue[T]) wakeLocked() {
 	if q.exhaustedLocked() {
 		q.getters.broadcast()
