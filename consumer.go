@@ -16,9 +16,8 @@ type consumer[T comparable] struct {
 	policy retryPolicy
 
 	// The queue's mutex guards the fields below.
-	stopFinishingLocked func()  // if non-nil, close must call it
-	finished            bool    // finish has returned, so no attempt starts
-	emptyAt             instant // when no item was last known to be available
+	stopFinishingLocked func() // if non-nil, close must call it
+	finished            bool   // finish has returned, so no attempt starts
 }
 
 // newConsumer returns a consumer of q. The caller must call finish and, after its
@@ -34,7 +33,10 @@ func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPoli
 			q.noteGetLocked(item)
 		}
 	}
-	return &consumer[T]{q: q, ctx: ctx, policy: policy, emptyAt: now()}
+	if q.emptyAt == 0 || q.ready.available == 0 {
+		q.emptyAt = now()
+	}
+	return &consumer[T]{q: q, ctx: ctx, policy: policy}
 }
 
 // awaitsDoneLocked reports whether item has an attempt in flight that is for Done
@@ -87,7 +89,7 @@ func (c *consumer[T]) tryGet(batch []attempt[T], n int) []attempt[T] {
 
 	batch = c.fillLocked(batch, n)
 	if q.ready.available == 0 {
-		c.emptyAt = now()
+		q.emptyAt = now()
 	}
 	return batch
 }
@@ -114,10 +116,10 @@ func (c *consumer[T]) waitBatch(n int, maxWait time.Duration) bool {
 	defer q.mu.Unlock()
 
 	for !c.stoppedLocked() {
-		switch timeLeft := now().until(c.emptyAt.add(maxWait)); {
+		switch timeLeft := now().until(q.emptyAt.add(maxWait)); {
 		case q.ready.available == 0:
 			q.changeWaiters.wait(context.Background(), &q.mu)
-			c.emptyAt = now()
+			q.emptyAt = now()
 		case !q.deliveringLocked():
 			q.changeWaiters.wait(context.Background(), &q.mu)
 		case timeLeft > 0 && c.canFillLocked(n):

@@ -121,6 +121,21 @@ func TestBatchWaitEndsWithTheRun(t *testing.T) {
 	})
 }
 
+func TestNextRunDoesNotRestartBatchWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var backend fakeBackend[[]string]
+		r := newTestRunner[string]()
+		r.ProcessBatch = backend.call
+		r.BatchSize = 2
+		r.BatchWait = 10 * time.Second
+		r.Queue.AddAfter("a", time.Second)
+
+		runAndStopAfter(t, r, 5*time.Second)
+		runAndStopAfter(t, r, time.Minute)
+		check.Equal(t, "call times", backend.starts, atSeconds(11))
+	})
+}
+
 func TestFinishingEndsBatchWait(t *testing.T) {
 	for name, finish := range finishMethods {
 		check.Bubble(t, name, func(t *testing.T) {
