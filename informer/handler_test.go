@@ -116,6 +116,32 @@ func TestLateHandlersSeeStoreThenLaterChanges(t *testing.T) {
 	})
 }
 
+func TestReplayToLateHandlerEndsWithRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := informerListingAfter(0, "a", "b", "c")
+		slow := Handler[string, string]{OnAdd: func(string, string, bool) { time.Sleep(time.Hour) }}
+		time.AfterFunc(time.Second, func() { inf.AddHandler(slow) })
+
+		check.ErrorIs(t, "Run()", inf.Run(stopAfter(t, time.Minute)), errStopped)
+		check.Equal(t, "end of Run", check.Elapsed(), time.Second+time.Hour)
+	})
+}
+
+func TestRecreatedObjectIsNotInitial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		events := recordEvents(inf, time.Minute)
+		sink := inf.start(t.Context())
+
+		// While the handler is busy with b, all changes to a accumulate.
+		sink.Replace([]revision{b1, a1})
+		sink.Delete(a1)
+		sink.Add(a2)
+		time.Sleep(time.Hour)
+		events.check(t, onInitialAdd(b1), onInitialAdd(a1), onDelete(a1), onAdd(a2))
+	})
+}
+
 func TestHandlerPanicEndsRun(t *testing.T) {
 	handlers := map[string]revisionHandler{
 		"OnAdd":    {OnAdd: func(string, revision, bool) { panic("boom") }},

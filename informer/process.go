@@ -15,7 +15,7 @@ import (
 func (inf *Informer[K, V]) processLoop(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) {
 	for ctx.Err() == nil {
 		if l := inf.state.firstUnsubscribed(); l != nil {
-			inf.subscribe(l)
+			inf.subscribe(ctx, l)
 			continue
 		}
 		if fifo.HasSynced() {
@@ -31,10 +31,13 @@ func (inf *Informer[K, V]) processLoop(ctx context.Context, fifo *typedqueue.Del
 	}
 }
 
-// subscribe replays the contents of the Store to l.
-func (inf *Informer[K, V]) subscribe(l *listener[K, V]) {
+// subscribe replays the contents of the Store to l, until ctx is done.
+func (inf *Informer[K, V]) subscribe(ctx context.Context, l *listener[K, V]) {
 	l.subscribed = true
 	for key, obj := range inf.store.All() {
+		if ctx.Err() != nil {
+			return
+		}
 		l.notify(event[K, V]{typ: typedqueue.Added, key: key, obj: obj, initial: true})
 	}
 }
@@ -43,6 +46,9 @@ func (inf *Informer[K, V]) subscribe(l *listener[K, V]) {
 // listeners after each.
 func (inf *Informer[K, V]) handleDeltas(key K, deltas typedqueue.Deltas[V], initial bool) error {
 	for _, d := range deltas {
+		if d.Type == typedqueue.Deleted {
+			initial = false // what follows is a new object
+		}
 		if ev, ok := inf.apply(key, d, initial); ok {
 			for _, l := range inf.state.currentListeners() {
 				l.notify(ev)
