@@ -21,8 +21,9 @@ type consumer[T comparable] struct {
 }
 
 // newConsumer returns a consumer of q. The caller must call finish and, after its
-// last attempt, close.
-func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPolicy) *consumer[T] {
+// last attempt, close. If finishing is set, the queue is finishing from now on,
+// rather than from the call to finish.
+func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPolicy, finishing bool) *consumer[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -36,7 +37,12 @@ func (q *RateLimitingQueue[T]) newConsumer(ctx context.Context, policy retryPoli
 	if q.emptyAt == 0 || q.ready.available == 0 {
 		q.emptyAt = now()
 	}
-	return &consumer[T]{q: q, ctx: ctx, policy: policy}
+
+	c := &consumer[T]{q: q, ctx: ctx, policy: policy}
+	if finishing {
+		c.startFinishingLocked()
+	}
+	return c
 }
 
 // awaitsDoneLocked reports whether item has an attempt in flight that is for Done
@@ -229,9 +235,7 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 	q.mu.Lock()
 	defer q.unlockAndWake()
 
-	if c.ctx.Err() == nil { // otherwise, leave the work of other consumers alone
-		c.stopFinishingLocked = q.startFinishingLocked()
-	}
+	c.startFinishingLocked()
 	q.waitFinishedLocked(c.ctx, func() bool {
 		return q.phase == phaseDrained || (untilPaused && q.pauses > 0)
 	})
@@ -241,6 +245,14 @@ func (c *consumer[T]) finish(untilPaused bool) (idle bool) {
 	c.finished = true
 	q.getters.broadcast()
 	return q.phase == phaseOpen && q.idleLocked()
+}
+
+// startFinishingLocked makes the queue finishing until close is called. If c has
+// been canceled, it leaves the work of other consumers alone.
+func (c *consumer[T]) startFinishingLocked() {
+	if c.stopFinishingLocked == nil && c.ctx.Err() == nil {
+		c.stopFinishingLocked = c.q.startFinishingLocked()
+	}
 }
 
 // close detaches c from the queue, which then resumes its periodic work.

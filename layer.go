@@ -23,7 +23,8 @@ type layer[T comparable] interface {
 }
 
 // onTimer is called by the timers of the layers. It serves all layers at once,
-// so that no worker can run between two events that are due together.
+// so that no worker can run between two events that are due together, unless
+// there are more than maxExpirations.
 func (q *Queue[T]) onTimer() {
 	// Each layer with a backlog fires again at once. If all of those calls
 	// waited for the mutex, they would multiply and crowd out the workers.

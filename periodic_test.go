@@ -3,6 +3,7 @@ package typedqueue
 import (
 	"context"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,6 +77,24 @@ func TestFinishingDoesNotRepeatPeriodicWork(t *testing.T) {
 			finish(t, r)
 			check.Equal(t, "end of the run", check.Elapsed(), 100*time.Second)
 		})
+	}
+}
+
+// This test runs in real time, so that the interval can end while the later
+// workers are still being started.
+func TestRunUntilIdleDoesNotRepeatPeriodicWorkWhileStarting(t *testing.T) {
+	for range 20 {
+		var calls atomic.Int64
+		r := newTestRunner("a")
+		r.Workers = 1000
+		r.Process = func(context.Context, string) error {
+			calls.Add(1)
+			return RequeueAfter(time.Nanosecond)
+		}
+
+		check.ErrorIs(t, "RunUntilIdle()", r.RunUntilIdle(t.Context()), nil)
+		check.Equal(t, "calls", calls.Load(), 1)
+		r.Queue.ShutDown()
 	}
 }
 
