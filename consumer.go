@@ -80,7 +80,7 @@ func (c *consumer[T]) next(batch []attempt[T], n int) []attempt[T] {
 	// Unlike Get, keep waiting after a shutdown, because another's Done may still
 	// make an item ready. finish wakes us, which is much cheaper than watching
 	// c.ctx during each wait.
-	for !q.canGetLocked() && !c.stoppedLocked() {
+	for !q.canGetLocked() && !c.finished {
 		q.getters.wait(context.Background(), &q.mu)
 	}
 	return c.fillLocked(batch, n)
@@ -199,7 +199,9 @@ func (c *consumer[T]) recordLocked(batch []attempt[T]) {
 		if !a.succeeded() && seed.start == 0 {
 			seed = backoffSeed{start: now(), jitter: rand.Float64()}
 		}
-		a.worked = c.q.stopwatch.read(a.item)
+		if c.q.stopwatch.enabled {
+			a.worked = c.q.stopwatch.read(a.item)
+		}
 		c.q.retries.record(a, c.policy, seed)
 		a.recorded = true
 	}

@@ -72,5 +72,7 @@ func (q *Queue[T]) wakeLocked() {
 	if !q.idleWaiters.empty() && q.idleLocked() {
 		q.idleWaiters.broadcast()
 	}
-	q.changeWaiters.broadcast()
+	if !q.changeWaiters.empty() {
+		q.changeWaiters.broadcast()
+	}
 }
