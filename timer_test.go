@@ -79,7 +79,8 @@ func TestTimerExpiresSimultaneousDeadlinesInBatches(t *testing.T) {
 	})
 }
 
-// Two layers with backlogs fire two timers for each one that is served.
+// While the queue is locked, all calls of onTimer but one must return, or they
+// would pile up when several layers have backlogs. This test fails by hanging.
 func TestOnlyOneTimerWaitsForBusyQueue(t *testing.T) {
 	const numTimers = 100
 	var q Queue[string]
