@@ -1,6 +1,7 @@
 package typedqueue_test
 
 import (
+	"slices"
 	"testing"
 
 	"example.com/typedqueue"
@@ -76,4 +77,123 @@ func TestTextbookQueueRequeuesAtDone(t *testing.T) {
 
 	q.Done(item)
 	check.Equal(t, "ready items after Done", q.ready, []string{"b", "a"})
+}
+
+// A textbookDeltaFIFO is the algorithm of DeltaFIFO in its simplest form, without
+// locking or retries. TestPropertyDeltaFIFOMatchesTextbook checks that the two
+// behave alike.
+//
+// A producer reports the changes to some objects, and a consumer applies them to
+// a copy. A producer that loses its connection misses changes, so it lists all
+// the objects again. That repairs additions and updates, but a list does not say
+// what has been deleted. The queue works that out from what the consumer knows.
+type textbookDeltaFIFO[K comparable, V any] struct {
+	keyFunc func(V) K
+	known   typedqueue.KnownObjects[K, V] // the consumer's copy
+
+	keys    []K                        // keys that have changes, oldest first
+	changes map[K]typedqueue.Deltas[V] // of each of those keys, oldest first
+}
+
+func newTextbookDeltaFIFO[K comparable, V any](keyFunc func(V) K, known typedqueue.KnownObjects[K, V]) *textbookDeltaFIFO[K, V] {
+	return &textbookDeltaFIFO[K, V]{keyFunc: keyFunc, known: known, changes: make(map[K]typedqueue.Deltas[V])}
+}
+
+// Add records that obj has been created.
+func (q *textbookDeltaFIFO[K, V]) Add(obj V) {
+	q.record(typedqueue.Delta[V]{Type: typedqueue.Added, Object: obj})
+}
+
+// Update records a new version of obj.
+func (q *textbookDeltaFIFO[K, V]) Update(obj V) {
+	q.record(typedqueue.Delta[V]{Type: typedqueue.Updated, Object: obj})
+}
+
+// Delete records that obj has been deleted, unless nobody has heard of it.
+func (q *textbookDeltaFIFO[K, V]) Delete(obj V) {
+	if _, ok := q.lastKnown(q.keyFunc(obj)); ok {
+		q.record(typedqueue.Delta[V]{Type: typedqueue.Deleted, Object: obj})
+	}
+}
+
+// Replace records that objs are all the objects that exist.
+func (q *textbookDeltaFIFO[K, V]) Replace(objs []V) {
+	// The consumer has some objects already, and will get others from the queue.
+	earlier := slices.Concat(q.known.Keys(), q.keys)
+
+	listed := typedqueue.SetOf[K]()
+	for _, obj := range objs {
+		listed.Insert(q.keyFunc(obj))
+		q.record(typedqueue.Delta[V]{Type: typedqueue.Replaced, Object: obj})
+	}
+
+	// The rest were deleted unseen, so a tombstone has only their last known state.
+	for _, key := range earlier {
+		if !listed.Contains(key) {
+			obj, _ := q.lastKnown(key)
+			q.record(typedqueue.Delta[V]{Type: typedqueue.Deleted, Object: obj, FinalStateUnknown: true})
+		}
+	}
+}
+
+// Pop removes the oldest key, if there is one, and returns all its changes. The
+// consumer must apply them to its copy before the queue is used again.
+func (q *textbookDeltaFIFO[K, V]) Pop() (key K, changes typedqueue.Deltas[V], ok bool) {
+	if len(q.keys) == 0 {
+		return key, nil, false
+	}
+	key = q.keys[0]
+	q.keys = q.keys[1:]
+
+	changes = q.changes[key]
+	delete(q.changes, key)
+	return key, changes, true
+}
+
+func (q *textbookDeltaFIFO[K, V]) record(d typedqueue.Delta[V]) {
+	key := q.keyFunc(d.Object)
+	changes, queued := q.changes[key]
+	if !queued {
+		q.keys = append(q.keys, key) // a key is queued once, however often it changes
+	}
+
+	// Of two deletions in a row, keep one. The first wins unless it is a tombstone.
+	if queued && d.Type == typedqueue.Deleted && changes.Newest().Type == typedqueue.Deleted {
+		if changes.Newest().FinalStateUnknown {
+			changes[len(changes)-1] = d
+		}
+		return
+	}
+	q.changes[key] = append(changes, d)
+}
+
+// lastKnown returns the newest version of an object, which is in the queue if it
+// has any changes.
+func (q *textbookDeltaFIFO[K, V]) lastKnown(key K) (V, bool) {
+	if changes, queued := q.changes[key]; queued {
+		return changes.Newest().Object, true
+	}
+	return q.known.Get(key)
+}
+
+func TestTextbookDeltaFIFONoticesMissedDeletions(t *testing.T) {
+	// An object is a letter, which is its key, followed by a version.
+	letter := func(obj string) string { return obj[:1] }
+	known := typedqueue.NewStore(letter)
+	known.Add("a1")
+	known.Add("b1")
+
+	q := newTextbookDeltaFIFO(letter, known)
+	q.Add("c1")
+	q.Replace([]string{"a2"})
+
+	check.Equal(t, "keys", q.keys, []string{"c", "a", "b"})
+	check.Equal(t, "changes", q.changes, map[string]typedqueue.Deltas[string]{
+		"a": {{Type: typedqueue.Replaced, Object: "a2"}},
+		"b": {{Type: typedqueue.Deleted, Object: "b1", FinalStateUnknown: true}},
+		"c": {
+			{Type: typedqueue.Added, Object: "c1"},
+			{Type: typedqueue.Deleted, Object: "c1", FinalStateUnknown: true},
+		},
+	})
 }
