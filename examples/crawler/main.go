@@ -104,6 +104,7 @@ func hostOf(page string) string {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the program at once
 
 	// Simulate three pages and their links.
 	web := map[string][]string{
