@@ -102,11 +102,12 @@ func (o *observation) discardedRecently() bool {
 	return o.current.Discarded > 0 && o.age(o.lastDiscard) < discardWindow
 }
 
-// outage reports whether several items are failing or held, and none has
-// succeeded within rateWindow.
+// outage reports whether no item has succeeded within rateWindow, while several
+// are failing or held, or were discarded in that time.
 func (o *observation) outage() bool {
-	s := o.current
-	return max(s.Failing, s.Held) >= outageItems && !s.Paused && successes(s) <= successes(o.baseline())
+	s, before := o.current, o.baseline()
+	unsuccessful := max(s.Failing, s.Held, int(s.Discarded-before.Discarded))
+	return unsuccessful >= outageItems && !s.Paused && successes(s) <= successes(before)
 }
 
 // postponedRecently reports whether an attempt may have returned RetryAfter

@@ -135,6 +135,28 @@ func TestFailuresWithoutSuccessAreAnOutage(t *testing.T) {
 	}
 }
 
+func TestDiscardsWithoutSuccessAreAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		q := newQueue[string](t, p, "orders")
+		startRunner(t, q, func(context.Context, string) error {
+			return typedqueue.Terminal(errors.New("forbidden"))
+		})
+
+		q.AddAll("a", "b", "c", "d")
+		synctest.Wait()
+		checkOmits(t, get(t, p, ""), "outage")
+
+		time.Sleep(time.Second)
+		q.Add("e")
+		synctest.Wait()
+		checkShows(t, get(t, p, ""), "1 queue is in an outage", "orders (0 failing, 0 held, 5 discarded in all)")
+
+		time.Sleep(time.Minute)
+		checkOmits(t, get(t, p, ""), "outage")
+	})
+}
+
 func TestSuccessesOfHandWrittenWorkersAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := new(debugpage.Page)

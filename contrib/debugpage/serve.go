@@ -23,7 +23,10 @@ import (
 //	refresh=off   do not refresh automatically
 //	format=json   respond with JSON
 //
-// It responds with status 400 to invalid parameters, 403 to a host that
+// A list in the overview exceeds the limit if necessary to show an item of each
+// affected queue.
+//
+// ServeHTTP responds with status 400 to invalid parameters, 403 to a host that
 // [Page.Hosts] does not allow, 404 to an unknown queue, and 405 to methods other
 // than GET and HEAD.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -63,25 +63,34 @@ func (r *report) Postponed() table {
 	return r.merge(func(qr *queueReport) list { return qr.Postponed })
 }
 
+// merge lists the worst item of every queue, so that no queue can crowd out
+// another, and then the worst of the remaining items, up to the limit.
 func (r *report) merge(listOf func(*queueReport) list) table {
 	var all list
+	var rest []item
 	for _, qr := range r.Queues {
 		l := listOf(qr)
 		all.Total += l.Total
 		all.LowerBound = all.LowerBound || l.LowerBound
-		all.Items = append(all.Items, l.Items...)
+		if len(l.Items) > 0 {
+			all.Items = append(all.Items, l.Items[0])
+			rest = append(rest, l.Items[1:]...)
+		}
 	}
 	slices.SortStableFunc(all.Items, worstFirst)
-	all.Items = all.Items[:min(len(all.Items), r.Params.Limit)]
+	slices.SortStableFunc(rest, worstFirst)
+
+	room := max(0, r.Params.Limit-len(all.Items))
+	all.Items = append(all.Items, rest[:min(len(rest), room)]...)
 	return r.Table(all)
 }
 
 // Note says what the table leaves out, if anything.
 func (t table) Note() string {
-	switch len(t.Items) {
-	case t.Total:
+	switch {
+	case len(t.Items) == t.Total:
 		return ""
-	case t.Params.Limit:
+	case len(t.Items) >= t.Params.Limit:
 		return "Showing the first " + formatCount(len(t.Items)) + "."
 	default:
 		return formatCount(t.Total-len(t.Items)) + " not listed."
