@@ -68,8 +68,10 @@ groups:
       summary: 'Queue {{ $labels.name }} on {{ $labels.instance }} has a growing backlog.'
       runbook_url: https://example.com/typedqueue/blob/main/contrib/prometheus/RUNBOOK.md#workqueuebackloggrowing
 
+  # When many items fail, they share the workers and are slow to reach ten
+  # failures each. Their count comes first so that the summary shows it.
   - alert: WorkQueueItemsFailing
-    expr: workqueue_persistently_failing > 0
+    expr: workqueue_failing >= 1000 or workqueue_persistently_failing > 0
     for: 5m
     labels:
       severity: warning

@@ -3,6 +3,7 @@ package prometheus_test
 import (
 	"context"
 	"log/slog"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -91,6 +92,23 @@ func TestManyBadItemsAreNoOutageWhileOthersSucceed(t *testing.T) {
 			r.check(t, everFired, "WorkQueueItemsFailing")
 		})
 	}
+}
+
+// With this many items, the first reaches ten failures only after 15 minutes.
+func TestFailingTenantIsAWarningWithinEightMinutes(t *testing.T) {
+	r := record(t, 8*time.Minute, func(t *testing.T, q *queue) {
+		q.GroupBy = path.Dir
+		addItems(q, 2000)
+		q.Add("healthy/item")
+		startRunner(t, q, func(item string) error {
+			if item == "healthy/item" {
+				return typedqueue.RequeueAfter(time.Second)
+			}
+			time.Sleep(50 * time.Millisecond)
+			return errUnavailable
+		})
+	})
+	r.check(t, everFired, "WorkQueueItemsFailing")
 }
 
 func TestOutageOfHandWrittenWorkerIsCritical(t *testing.T) {
