@@ -245,6 +245,22 @@ func TestAlertsDiagnoseQueues(t *testing.T) {
 			want:  []string{"WorkQueueItemsPostponed"},
 		},
 		{
+			name: "a failing group beside a very quiet one",
+			start: func(t *testing.T, q *queue) {
+				q.GroupBy = path.Dir
+				addItems(q, 20)
+				q.Add("quiet/item")
+				startRunner(t, q, func(item string) error {
+					if item == "quiet/item" {
+						return typedqueue.RequeueAfter(10 * time.Minute)
+					}
+					return errUnavailable
+				})
+			},
+			after: 20 * time.Minute,
+			want:  []string{"WorkQueueOutage", "WorkQueueItemsFailing"},
+		},
+		{
 			name: "the only item is resubmitted and discarded again and again",
 			start: func(t *testing.T, q *queue) {
 				q.Add("bad")
