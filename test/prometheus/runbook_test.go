@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/http/pprof"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -51,13 +52,50 @@ func TestRunbookCommandsWork(t *testing.T) {
 		"item=postponed err=unavailable attempt=1",
 		"item=discarded err=unavailable",
 	}
-	commands := codeBlocks(t, "RUNBOOK.md", "sh")
+	blocks := codeBlocks(t, "RUNBOOK.md", "sh")
+	setup, commands := blocks[0], blocks[1:]
 	if len(commands) != len(want) {
 		t.Fatalf("the runbook has %d commands, want %d", len(commands), len(want))
 	}
 	for i, command := range commands {
-		if got := run(t, dir, sh, "-ec", command); !strings.Contains(got, want[i]) {
+		if got := run(t, dir, sh, "-ec", setup+command); !strings.Contains(got, want[i]) {
 			t.Errorf("%sprinted:\n%s\nwant it to contain %s", command, got, want[i])
+		}
+	}
+}
+
+func TestOutageCommandShowsOnlyErrorsOfItsQueue(t *testing.T) {
+	sh := tools.Require(t, "sh")
+	runbook := readContribFile(t, "RUNBOOK.md")
+	setup := codeBlocks(t, "RUNBOOK.md", "sh")[0]
+	command := findAll(t, "(?s)## WorkQueueOutage.*?```sh\n(.*?)```", runbook)[0]
+
+	// The queues fail one after another, and their names resemble each other.
+	names := []string{"orders", "orders & returns", "orders-eu", "back-orders"}
+	var text, json strings.Builder
+	logger := slog.New(slog.NewMultiHandler(slog.NewTextHandler(&text, nil), slog.NewJSONHandler(&json, nil)))
+	for _, name := range names {
+		var q queue
+		addItems(&q, 20)
+		r := typedqueue.Runner[string]{
+			Queue:       &q,
+			MaxAttempts: 1,
+			Process:     func(context.Context, string) error { return fmt.Errorf("<%s> is down", name) },
+			Logger:      logger.With("queue", name),
+		}
+		r.RunUntilIdle(t.Context())
+	}
+
+	dir := t.TempDir()
+	for _, logged := range []string{text.String(), json.String()} {
+		t.Setenv("LOG", writeFile(t, dir, "log", logged))
+		for _, name := range names {
+			t.Setenv("QUEUE", name)
+			output := run(t, dir, sh, "-ec", setup+command)
+			got := findAll(t, "<(.*)> is down", output)
+			if want := slices.Repeat([]string{name}, 10); !slices.Equal(got, want) {
+				t.Errorf("%sprinted:\n%s\nwant ten errors of queue %q", command, output, name)
+			}
 		}
 	}
 }
