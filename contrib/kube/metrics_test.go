@@ -10,6 +10,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/internal/check"
 )
 
 // A histogramProvider records the observations of a queue's two histograms.
@@ -48,10 +49,10 @@ func TestReportMetricsObservesDurationsAndKeepsHooks(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		q.Done("a")
 
-		checkEqual(t, "latency", provider.latency, histogram{2, 2})
-		checkEqual(t, "work duration", provider.workDuration, histogram{3})
-		checkEqual(t, "OnGet calls", started, []string{"a", "b"})
-		checkEqual(t, "OnDone calls", completed, []string{"a"})
+		check.Equal(t, "latency", provider.latency, histogram{2, 2})
+		check.Equal(t, "work duration", provider.workDuration, histogram{3})
+		check.Equal(t, "OnGet calls", started, []string{"a", "b"})
+		check.Equal(t, "OnDone calls", completed, []string{"a"})
 	})
 }
 
@@ -65,7 +66,7 @@ func TestReportMetricsRefreshesOnGetDoneAndUpdate(t *testing.T) {
 		queue.AddAll("a", "b", "c")
 		queue.Get()
 		want := typedqueue.Stats{Ready: 2, Processing: 1, Adds: 3}
-		checkEqual(t, "metrics after Get", reported.Stats(), want)
+		check.Equal(t, "metrics after Get", reported.Stats(), want)
 
 		queue.Get()
 		time.Sleep(3 * time.Second)
@@ -80,15 +81,15 @@ func TestReportMetricsRefreshesOnGetDoneAndUpdate(t *testing.T) {
 			UnfinishedWork:    3 * time.Second,
 			LongestProcessing: 3 * time.Second,
 		}
-		checkEqual(t, "metrics after Done", reported.Stats(), want)
+		check.Equal(t, "metrics after Done", reported.Stats(), want)
 
 		queue.Add("d")
-		checkEqual(t, "metrics after Add", reported.Stats(), want)
+		check.Equal(t, "metrics after Add", reported.Stats(), want)
 
 		update()
 		want.Ready++
 		want.Adds++
-		checkEqual(t, "metrics after update", reported.Stats(), want)
+		check.Equal(t, "metrics after update", reported.Stats(), want)
 	})
 }
 
@@ -121,14 +122,48 @@ func TestReportMetricsIsExactAfterConcurrentUpdates(t *testing.T) {
 	wg.Wait()
 
 	want := typedqueue.Stats{Adds: numQueues * numItems, Completed: numQueues * numItems}
-	checkEqual(t, "metrics", provider.Queue("shared").Stats(), want)
+	check.Equal(t, "metrics", provider.Queue("shared").Stats(), want)
+}
+
+// reportedStats runs scenario on a queue of each library, and returns the metrics
+// that they report. DIFFERENCES.md lists the scenarios in which they differ.
+func reportedStats(t *testing.T, scenario func(workQueue)) (clientGo, ours typedqueue.Stats) {
+	var provider kube.StatsProvider
+	synctest.Test(t, func(t *testing.T) {
+		q := newClientGoQueue("client-go", &provider)
+		defer q.ShutDown()
+		scenario(q)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		var q typedqueue.RateLimitingQueue[string]
+		update := kube.ReportMetrics(&provider, "typedqueue", &q.Queue)
+		scenario(&q)
+		update()
+	})
+	return provider.Queue("client-go").Stats(), provider.Queue("typedqueue").Stats()
+}
+
+func TestDepthExcludesProcessingItems(t *testing.T) {
+	clientGo, ours := reportedStats(t, func(q workQueue) {
+		q.Add("a")
+		q.Get()
+		q.Add("a")
+	})
+	check.Equal(t, "client-go's depth", clientGo.Ready, 1)
+	check.Equal(t, "typedqueue's depth", ours.Ready, 0)
+}
+
+func TestAddAfterIsNotARetry(t *testing.T) {
+	clientGo, ours := reportedStats(t, func(q workQueue) { q.AddAfter("a", time.Second) })
+	check.Equal(t, "client-go's retries", clientGo.Retries, 1)
+	check.Equal(t, "typedqueue's retries", ours.Retries, 0)
 }
 
 func TestReportMetricsPanicsOnNil(t *testing.T) {
-	checkPanic(t, "typedqueue: nil MetricsProvider", func() {
+	check.Panics(t, "nil MetricsProvider", func() {
 		kube.ReportMetrics(nil, "pods", new(typedqueue.Queue[int]))
 	})
-	checkPanic(t, "typedqueue: nil queue", func() {
+	check.Panics(t, "nil queue", func() {
 		kube.ReportMetrics[int](new(kube.StatsProvider), "pods", nil)
 	})
 }

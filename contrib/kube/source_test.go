@@ -18,6 +18,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/internal/check"
 )
 
 // A podEvent is a call to a handler.
@@ -72,7 +73,7 @@ func (r *podRecorder) record(pod *corev1.Pod, e podEvent) {
 // take lets the informer catch up. It returns the events since the last call,
 // sorted by name, and the source's latest error.
 func (r *podRecorder) take() ([]podEvent, error) {
-	advance(time.Minute)
+	check.Advance(time.Minute)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -83,7 +84,7 @@ func (r *podRecorder) take() ([]podEvent, error) {
 }
 
 func TestKeyOfIsNamespaceAndName(t *testing.T) {
-	checkEqual(t, "KeyOf", kube.KeyOf(newPod("a", "")), types.NamespacedName{Namespace: "ns", Name: "a"})
+	check.Equal(t, "KeyOf", kube.KeyOf(newPod("a", "")), types.NamespacedName{Namespace: "ns", Name: "a"})
 }
 
 func TestSourceReportsEveryChange(t *testing.T) {
@@ -140,7 +141,7 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				server.ListError = errors.New("no leader")
 				server.AddDropWatch(newPod("c", "node0"))
 				server.ResetWatch()
-				advance(10 * time.Second)
+				check.Advance(10 * time.Second)
 
 				server.ListError = nil
 				server.ModifyDropWatch(newPod("c", "node1"))
@@ -161,7 +162,7 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				tt.change(server)
 
 				got, err := recorder.take()
-				checkEqual(t, "events", got, tt.want)
+				check.Equal(t, "events", got, tt.want)
 				if tt.wantErr == "" && err != nil {
 					t.Errorf("source error = %v, want nil", err)
 				}
@@ -183,10 +184,10 @@ func TestSourceRelistsAfterSilentWatch(t *testing.T) {
 		recorder.take() // the initial list
 
 		server.ModifyDropWatch(newPod("a", "node2"))
-		advance(15 * time.Minute)
+		check.Advance(15 * time.Minute)
 
 		got, err := recorder.take()
-		checkEqual(t, "events", got, []podEvent{
+		check.Equal(t, "events", got, []podEvent{
 			{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"},
 		})
 		if want := "has not ended after 15m"; !strings.Contains(fmt.Sprint(err), want) {
@@ -212,7 +213,7 @@ func TestSourceKeepsWatchingWhenNothingChanges(t *testing.T) {
 		recorder := recordPods(pods)
 		go pods.Run(t.Context())
 
-		advance(24 * time.Hour)
+		check.Advance(24 * time.Hour)
 
 		if _, err := recorder.take(); err != nil {
 			t.Errorf("source error = %v, want nil", err)
@@ -234,11 +235,11 @@ func TestSourceListsAtTheStartOfEachCall(t *testing.T) {
 		}
 
 		callBriefly()
-		checkEqual(t, "objects after the first call", store.Len(), 1)
+		check.Equal(t, "objects after the first call", store.Len(), 1)
 
 		server.DeleteDropWatch(newPod("a", ""))
 		callBriefly()
-		checkEqual(t, "objects after the second call", store.Len(), 0)
+		check.Equal(t, "objects after the second call", store.Len(), 0)
 	})
 }
 
@@ -251,9 +252,9 @@ func TestSourceRejectsListWithWrongType(t *testing.T) {
 	if err := listAndWatch(t.Context(), store); err == nil {
 		t.Error("source returned nil, want an error")
 	}
-	checkEqual(t, "number of stored objects", store.Len(), 0)
+	check.Equal(t, "number of stored objects", store.Len(), 0)
 }
 
 func TestSourcePanicsOnNil(t *testing.T) {
-	checkPanic(t, "typedqueue: nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
+	check.Panics(t, "nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
 }

@@ -24,6 +24,7 @@ import (
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
 	"example.com/typedqueue/informer"
+	"example.com/typedqueue/internal/check"
 )
 
 // podClient is the part of a clientset that keepOnePod uses.
@@ -141,8 +142,8 @@ func TestWaitForWritePreventsDuplicates(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				checkEqual(t, "pods created", client.created, tt.wantCreated)
-				checkEqual(t, "pods on the server", len(server.Items), 1)
+				check.Equal(t, "pods created", client.created, tt.wantCreated)
+				check.Equal(t, "pods on the server", len(server.Items), 1)
 			})
 		})
 	}
@@ -179,7 +180,7 @@ func TestWaitForWriteWithAPIServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkEqual(t, "pods on the server", len(list.Items), 1)
+	check.Equal(t, "pods on the server", len(list.Items), 1)
 }
 
 // podAt returns a pod with the given resource version.
@@ -240,7 +241,7 @@ func TestWaitForWriteComparesResourceVersions(t *testing.T) {
 				if !errors.Is(err, tt.wantErr) {
 					t.Errorf("WaitForWrite() = %v, want %v", err, tt.wantErr)
 				}
-				checkEqual(t, "wait", time.Since(start), tt.wantWait)
+				check.Equal(t, "wait", time.Since(start), tt.wantWait)
 			})
 		})
 	}
@@ -276,7 +277,7 @@ func TestWaitForWriteReturnsWhileObjectKeepsChanging(t *testing.T) {
 				if err := kube.WaitForWrite(ctx, store, written, get); err != nil {
 					t.Fatalf("WaitForWrite() = %v, want nil", err)
 				}
-				checkEqual(t, "wait", time.Since(start), storeLag)
+				check.Equal(t, "wait", time.Since(start), storeLag)
 			})
 		})
 	}
@@ -299,7 +300,7 @@ func TestWaitForWriteLogsNothingWhenCanceledDuringGet(t *testing.T) {
 		if err := kube.WaitForWrite(ctx, store, podAt("1"), get); !errors.Is(err, context.Canceled) {
 			t.Errorf("WaitForWrite() = %v, want %v", err, context.Canceled)
 		}
-		checkEqual(t, "log", logged.String(), "")
+		check.Equal(t, "log", logged.String(), "")
 	})
 }
 
@@ -307,10 +308,10 @@ func TestWaitForWritePanicsOnNil(t *testing.T) {
 	store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 	pod := newPod("a", "")
 
-	checkPanic(t, "typedqueue: nil store", func() {
+	check.Panics(t, "nil store", func() {
 		kube.WaitForWrite(t.Context(), nil, pod, new(fakePodClient).Get)
 	})
-	checkPanic(t, "typedqueue: nil get function", func() {
+	check.Panics(t, "nil get function", func() {
 		kube.WaitForWrite(t.Context(), store, pod, nil)
 	})
 }

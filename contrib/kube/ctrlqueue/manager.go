@@ -1,4 +1,4 @@
-package kube
+package ctrlqueue
 
 import (
 	"reflect"
@@ -9,7 +9,7 @@ import (
 )
 
 // WrapManager returns a manager that makes the controllers added to it use
-// [NewQueue], overriding their own NewQueue option.
+// [New], overriding their own NewQueue option.
 //
 // There are two exceptions. A controller whose request type is not
 // [reconcile.Request] silently keeps its queue. A custom implementation of
@@ -30,7 +30,7 @@ type queueReplacingManager struct {
 func (m queueReplacingManager) Add(r manager.Runnable) error {
 	if c, ok := r.(controller.Controller); ok {
 		if replaced := replaceQueue(c); !replaced {
-			m.GetLogger().Info("kube: cannot replace the controller's queue",
+			m.GetLogger().Info("ctrlqueue: cannot replace the controller's queue",
 				"type", reflect.TypeOf(c).String())
 		}
 	}
@@ -47,7 +47,7 @@ func replaceQueue(c controller.Controller) bool {
 	}
 
 	field := v.FieldByName("NewQueue")
-	newQueue := reflect.ValueOf(NewQueue[reconcile.Request])
+	newQueue := reflect.ValueOf(New[reconcile.Request])
 	if !field.CanSet() || field.Type() != newQueue.Type() {
 		return false
 	}

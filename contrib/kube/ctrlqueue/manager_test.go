@@ -1,4 +1,4 @@
-package kube_test
+package ctrlqueue_test
 
 import (
 	"context"
@@ -14,7 +14,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"example.com/typedqueue"
-	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/contrib/kube/ctrlqueue"
+	"example.com/typedqueue/internal/check"
 )
 
 // newManager returns a manager that is not connected to an API server.
@@ -31,7 +32,7 @@ func newManager(t *testing.T) ctrl.Manager {
 
 func TestWrapManagerReplacesControllersQueue(t *testing.T) {
 	mgr := newManager(t)
-	mgr = kube.WrapManager(mgr)
+	mgr = ctrlqueue.WrapManager(mgr)
 	c, err := controller.New("test", mgr, controller.Options{Reconciler: reconcile.Func(nil)})
 	if err != nil {
 		t.Fatal(err)
@@ -65,18 +66,18 @@ func TestWrapManagerLogsWhenItCannotReplaceQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	controllerLog.take()
+	earlierLines := len(controllerLog.Lines())
 
-	if err := kube.WrapManager(newManager(t)).Add(customController{Controller: c}); err != nil {
+	if err := ctrlqueue.WrapManager(newManager(t)).Add(customController{Controller: c}); err != nil {
 		t.Fatal(err)
 	}
 
 	const want = "cannot replace the controller's queue"
-	if got := strings.Join(controllerLog.take(), "\n"); !strings.Contains(got, want) {
+	if got := strings.Join(controllerLog.Lines()[earlierLines:], "\n"); !strings.Contains(got, want) {
 		t.Errorf("logged %q, want it to contain %q", got, want)
 	}
 }
 
 func TestWrapManagerPanicsOnNil(t *testing.T) {
-	checkPanic(t, "typedqueue: nil manager", func() { kube.WrapManager(nil) })
+	check.Panics(t, "nil manager", func() { ctrlqueue.WrapManager(nil) })
 }
