@@ -17,6 +17,9 @@ jobs:
         with:
           go-version: stable
           cache-dependency-path: '**/go.sum'
+      - uses: mamba-org/setup-micromamba@v2 # to install kube-apiserver
+        with:
+          init-shell: none
       - run: .ci/run
 
   portability:

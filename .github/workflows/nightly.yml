@@ -32,6 +32,9 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: stable
+      - uses: mamba-org/setup-micromamba@v2 # to install kube-apiserver
+        with:
+          init-shell: none
       - run: make compatibility
 
   vulnerabilities:
