@@ -87,3 +87,13 @@ func TestInformerTransformsEachObjectOnce(t *testing.T) {
 		events.check(t, onInitialAdd(a2), onUpdate(a2, a3), onDelete(a3))
 	})
 }
+
+func TestSinkOffersTransformToSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inf := newWatchInformer()
+		inf.Transform = nextVersion
+		sink := inf.start(t.Context()).(interface{ Transform(revision) revision })
+
+		check.Equal(t, "Transform(a1)", sink.Transform(a1), a2)
+	})
+}

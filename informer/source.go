@@ -44,7 +44,10 @@ type Sink[V any] interface {
 	// that the Sink has a DeleteKey method, as that of an Informer does.
 	Delete(obj V)
 
-	// Replace reports that objs are all the objects that exist.
+	// Replace reports that objs are all the objects that exist. A Source that
+	// collects a large list can save memory by transforming each object as it
+	// arrives: the Sink of an Informer has a method Transform(V) V, which
+	// applies [Informer.Transform].
 	Replace(objs []V)
 }
 
