@@ -4,20 +4,33 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	dynamicfake "k8s.io/client-go/dynamic/fake"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	clienttesting "k8s.io/client-go/testing"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/informer"
 	"example.com/typedqueue/internal/check"
 )
 
@@ -124,7 +137,7 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				server.ResetWatch()
 			},
 			want:    []podEvent{updatedA, deletedB, addedC},
-			wantErr: "too old resource version",
+			wantErr: "ns/pods: too old resource version",
 		},
 		{
 			name: "failed watch",
@@ -133,7 +146,7 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				server.Broadcaster.Action(watch.Error, new(metav1.Status))
 			},
 			want:    []podEvent{addedC},
-			wantErr: "the watch of *v1.Pod has ended",
+			wantErr: "ns/pods: the watch has expired or failed",
 		},
 		{
 			name: "failed lists",
@@ -190,7 +203,8 @@ func TestSourceRelistsAfterSilentWatch(t *testing.T) {
 		check.Equal(t, "events", got, []podEvent{
 			{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"},
 		})
-		if want := "has not ended after 15m"; !strings.Contains(fmt.Sprint(err), want) {
+		const want = "ns/pods: a list or watch has not ended after 15m"
+		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("source error = %v, want %q", err, want)
 		}
 	})
@@ -199,8 +213,8 @@ func TestSourceRelistsAfterSilentWatch(t *testing.T) {
 // A punctualServer ends each watch at its timeout, as an API server does.
 type punctualServer struct{ fakeServer }
 
-func (s punctualServer) Watch(options metav1.ListOptions) (watch.Interface, error) {
-	w, err := s.fakeServer.Watch(options)
+func (s punctualServer) Watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	w, err := s.fakeServer.Watch(ctx, options)
 	if err == nil {
 		time.AfterFunc(time.Duration(*options.TimeoutSeconds)*time.Second, w.Stop)
 	}
@@ -225,7 +239,7 @@ func TestSourceListsAtTheStartOfEachCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeServer(t, newPod("a", "node1"))
 		store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
-		listAndWatch := kube.Source[*corev1.Pod](server)
+		listAndWatch := newPodSource(server)
 		callBriefly := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
@@ -248,13 +262,115 @@ func TestSourceRejectsListWithWrongType(t *testing.T) {
 	server.Add(new(corev1.Node))
 	store := typedqueue.NewStore(kube.KeyOf[*corev1.Pod])
 
-	listAndWatch := kube.Source[*corev1.Pod](server)
+	listAndWatch := newPodSource(server)
 	if err := listAndWatch(t.Context(), store); err == nil {
 		t.Error("source returned nil, want an error")
 	}
 	check.Equal(t, "number of stored objects", store.Len(), 0)
 }
 
-func TestSourcePanicsOnNil(t *testing.T) {
-	check.Panics(t, "nil ListerWatcher", func() { kube.Source[*corev1.Pod](nil) })
+// A streamingServer answers a watch with the events that a test sends to stream.
+type streamingServer struct {
+	fakeServer
+	stream *watch.FakeWatcher
+}
+
+func (s streamingServer) Watch(context.Context, metav1.ListOptions) (watch.Interface, error) {
+	return s.stream, nil
+}
+
+// endList sends the bookmark that ends a streaming list.
+func (s streamingServer) endList() {
+	bookmark := new(corev1.Pod)
+	bookmark.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
+	s.stream.Action(watch.Bookmark, bookmark)
+}
+
+func TestSourceTransformsStreamedObjectsAsTheyArrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := streamingServer{fakeServer: newFakeServer(t), stream: watch.NewFake()}
+		pods := newPodInformer(server)
+		pods.Transform = func(pod *corev1.Pod) *corev1.Pod { return newPod(pod.Name, "") }
+		go pods.Run(t.Context())
+
+		pod := newPod("a", "node1")
+		untransformed := weak.Make(pod)
+		server.stream.Add(pod)
+		server.stream.Add(newPod("b", "node1"))
+		synctest.Wait()
+
+		runtime.GC()
+		if untransformed.Value() != nil {
+			t.Error("an untransformed object is retained during the list")
+		}
+
+		server.endList()
+		synctest.Wait()
+		got, _ := pods.Store().Get(types.NamespacedName{Namespace: "ns", Name: "a"})
+		check.Equal(t, "stored pod", got, newPod("a", ""))
+	})
+}
+
+func TestSourceRejectsStreamingListWithWrongType(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := streamingServer{fakeServer: newFakeServer(t), stream: watch.NewFake()}
+		server.ListError = errFailed // after a failed stream, the Reflector calls List
+		pods := newPodInformer(server)
+		go pods.Run(t.Context())
+
+		server.stream.Add(newPod("a", ""))
+		server.stream.Add(new(corev1.Node))
+		server.endList()
+		synctest.Wait()
+
+		check.Equal(t, "number of stored objects", pods.Store().Len(), 0)
+	})
+}
+
+func TestSourceNamesMissingResource(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	resource := schema.GroupVersionResource{Group: "example.com", Version: "v1", Resource: "widgets"}
+	client := dynamic.NewForConfigOrDie(&rest.Config{Host: server.URL}).Resource(resource).Namespace("shop")
+
+	listAndWatch := kube.Source[*unstructured.Unstructured]("shop/widgets", client, metav1.ListOptions{})
+	err := listAndWatch(t.Context(), typedqueue.NewStore(kube.KeyOf[*unstructured.Unstructured]))
+
+	if !apierrors.IsNotFound(err) || !strings.Contains(err.Error(), "shop/widgets") {
+		t.Errorf("source error = %v, want a NotFound error that names shop/widgets", err)
+	}
+}
+
+func TestSourcePassesSelectorsToFakeClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := dynamicfake.NewSimpleDynamicClient(scheme.Scheme)
+		client := fake.Resource(corev1.SchemeGroupVersion.WithResource("pods"))
+		selectors := metav1.ListOptions{LabelSelector: "app=shop", FieldSelector: "spec.nodeName=node1"}
+		pods := informer.New(kube.KeyOf, kube.Source[*unstructured.Unstructured]("pods", client, selectors))
+		go pods.Run(t.Context())
+		synctest.Wait()
+
+		var got []string
+		for _, action := range fake.Actions() {
+			switch action := action.(type) {
+			case clienttesting.ListAction:
+				r := action.GetListRestrictions()
+				got = append(got, fmt.Sprintf("list %v %v", r.Labels, r.Fields))
+			case clienttesting.WatchAction:
+				r := action.GetWatchRestrictions()
+				got = append(got, fmt.Sprintf("watch %v %v", r.Labels, r.Fields))
+			}
+		}
+		want := []string{"list app=shop spec.nodeName=node1", "watch app=shop spec.nodeName=node1"}
+		check.Equal(t, "requests", got, want)
+	})
+}
+
+func TestSourcePanicsOnInvalidArguments(t *testing.T) {
+	check.Panics(t, "empty source name", func() {
+		kube.Source[*corev1.Pod]("", newFakeServer(t), metav1.ListOptions{})
+	})
+	check.Panics(t, "nil client", func() {
+		kube.Source[*corev1.Pod, *corev1.PodList]("pods", nil, metav1.ListOptions{})
+	})
 }

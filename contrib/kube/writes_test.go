@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,14 +14,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
-	"sigs.k8s.io/controller-runtime/pkg/envtest"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/contrib/kube/internal/apiserver"
 	"example.com/typedqueue/informer"
 	"example.com/typedqueue/internal/check"
 )
@@ -36,8 +33,7 @@ type podClient interface {
 // keepOnePod runs a controller that creates pods until its cache has one. The
 // cache trails the server by lag. Since the pods have generated names, only
 // WaitForWrite prevents duplicates.
-func keepOnePod(ctx context.Context, lw cache.ListerWatcher, client podClient, lag time.Duration) error {
-	pods := newPodInformer(lw)
+func keepOnePod(ctx context.Context, pods *podInformer, client podClient, lag time.Duration) error {
 	pods.Transform = func(pod *corev1.Pod) *corev1.Pod {
 		time.Sleep(lag)
 		return pod
@@ -138,7 +134,7 @@ func TestWaitForWritePreventsDuplicates(t *testing.T) {
 				server := newFakeServer(t)
 				client := &fakePodClient{server: server, loseFirst: tt.loseFirst}
 
-				if err := keepOnePod(ctx, server, client, tt.lag); err != nil {
+				if err := keepOnePod(ctx, newPodInformer(server), client, tt.lag); err != nil {
 					t.Fatal(err)
 				}
 
@@ -150,29 +146,10 @@ func TestWaitForWritePreventsDuplicates(t *testing.T) {
 }
 
 func TestWaitForWriteWithAPIServer(t *testing.T) {
-	if os.Getenv("KUBEBUILDER_ASSETS") == "" {
-		t.Skip("needs kube-apiserver and etcd; run make conformance")
-	}
-	env := envtest.Environment{
-		ControlPlaneStartTimeout: 5 * time.Minute,
-		ControlPlaneStopTimeout:  5 * time.Minute,
-	}
-	restConfig, err := env.Start()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer env.Stop()
+	server := apiserver.Start(t)
+	client := kubernetes.NewForConfigOrDie(server.Config()).CoreV1().Pods(metav1.NamespaceDefault)
 
-	clientset, err := kubernetes.NewForConfig(restConfig)
-	if err != nil {
-		t.Fatal(err)
-	}
-	const namespace = metav1.NamespaceDefault
-	client := clientset.CoreV1().Pods(namespace)
-	restClient := clientset.CoreV1().RESTClient()
-	lw := cache.NewListWatchFromClient(restClient, "pods", namespace, fields.Everything())
-
-	if err := keepOnePod(t.Context(), lw, client, 3*time.Second); err != nil {
+	if err := keepOnePod(t.Context(), newPodInformer(client), client, 3*time.Second); err != nil {
 		t.Fatal(err)
 	}
 

@@ -1,0 +1,172 @@
+// Mirror is a complete Kubernetes controller. It copies the ConfigMaps that are
+// labeled example.com/mirror=original from one namespace to another, and keeps
+// the copies up to date:
+//
+//	go run . -from default -to staging
+//
+// It connects as kubectl does or, in a pod, with the pod's service account.
+package main
+
+import (
+	"context"
+	"flag"
+	"log"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/contrib/kube"
+	"example.com/typedqueue/informer"
+)
+
+// roleLabel marks a ConfigMap as an "original" or a "copy".
+const roleLabel = "example.com/mirror"
+
+func main() {
+	from := flag.String("from", "", "the `namespace` of the originals")
+	to := flag.String("to", "", "the `namespace` of the copies")
+	flag.Parse()
+	if *from == "" || *to == "" {
+		log.Fatal("-from and -to are required")
+	}
+
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+	if err != nil {
+		log.Fatal(err)
+	}
+	config.QPS = -1 // leave rate limiting to the API server
+	client, err := corev1client.NewForConfig(config)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal exits at once
+
+	if err := run(ctx, client, *from, *to); err != nil && ctx.Err() == nil {
+		log.Fatal(err)
+	}
+}
+
+// run mirrors one namespace to another until ctx is done.
+func run(ctx context.Context, client corev1client.ConfigMapsGetter, from, to string) error {
+	originals := newInformer(client, from, "original")
+	copies := newInformer(client, to, "copy")
+
+	// The queue holds the keys of originals. It is paused until both informers
+	// have synced.
+	var queue typedqueue.RateLimitingQueue[types.NamespacedName]
+	originals.Feed(&queue)
+	originalOf := func(key types.NamespacedName, _ *corev1.ConfigMap) []types.NamespacedName {
+		return []types.NamespacedName{{Namespace: from, Name: key.Name}}
+	}
+	informer.FeedFunc(copies, &queue, originalOf)
+
+	m := &mirror{
+		originals: originals.Store(),
+		copies:    copies.Store(),
+		to:        to,
+		client:    client.ConfigMaps(to),
+	}
+	runner := typedqueue.Runner[types.NamespacedName]{
+		Queue:      &queue,
+		Process:    m.reconcile,
+		Workers:    4,
+		RetryOnAdd: true,
+		Logger:     slog.With("queue", "mirror"),
+	}
+
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return originals.Run(ctx) })
+	g.Go(func() error { return copies.Run(ctx) })
+	g.Go(func() error { return runner.Run(ctx) })
+	return g.Wait()
+}
+
+// newInformer returns an informer for the ConfigMaps of a namespace that have
+// the given role. It uses protobuf, as the typed clients of built-in resources do
+// by default.
+func newInformer(
+	client corev1client.ConfigMapsGetter, namespace, role string,
+) *informer.Informer[types.NamespacedName, *corev1.ConfigMap] {
+	name := namespace + "/configmaps"
+	selectors := metav1.ListOptions{LabelSelector: roleLabel + "=" + role}
+	source := kube.Source[*corev1.ConfigMap](name, client.ConfigMaps(namespace), selectors)
+	configMaps := informer.New(kube.KeyOf, source)
+	configMaps.Logger = slog.With("informer", name)
+	return configMaps
+}
+
+// A mirror reconciles copies with their originals.
+type mirror struct {
+	originals *typedqueue.Store[types.NamespacedName, *corev1.ConfigMap]
+	copies    *typedqueue.Store[types.NamespacedName, *corev1.ConfigMap]
+	to        string                          // the namespace of the copies
+	client    corev1client.ConfigMapInterface // for that namespace
+}
+
+// reconcile creates, updates or deletes the copy of one original. If a store is
+// stale, the change that it has yet to see adds the key again.
+func (m *mirror) reconcile(ctx context.Context, key types.NamespacedName) error {
+	original, wanted := m.originals.Get(key)
+	current, exists := m.copies.Get(types.NamespacedName{Namespace: m.to, Name: key.Name})
+
+	switch {
+	case wanted && exists:
+		return m.update(ctx, original, current)
+	case wanted:
+		return m.create(ctx, original)
+	case exists:
+		return m.delete(ctx, current)
+	default:
+		return nil
+	}
+}
+
+func (m *mirror) create(ctx context.Context, original *corev1.ConfigMap) error {
+	desired := &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: original.Name, Labels: map[string]string{roleLabel: "copy"}},
+		Data:       original.Data,
+		BinaryData: original.BinaryData,
+	}
+	created, err := m.client.Create(ctx, desired, metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
+
+	// Until the store has the copy, another attempt would create it again.
+	return kube.WaitForWrite(ctx, m.copies, created, m.client.Get)
+}
+
+func (m *mirror) update(ctx context.Context, original, current *corev1.ConfigMap) error {
+	desired := current.DeepCopy() // the objects of a store are shared
+	desired.Data = original.Data
+	desired.BinaryData = original.BinaryData
+	if equality.Semantic.DeepEqual(desired, current) {
+		return nil
+	}
+	_, err := m.client.Update(ctx, desired, metav1.UpdateOptions{})
+	return err
+}
+
+func (m *mirror) delete(ctx context.Context, current *corev1.ConfigMap) error {
+	ifUnchanged := metav1.NewRVDeletionPrecondition(current.ResourceVersion)
+	err := m.client.Delete(ctx, current.Name, *ifUnchanged)
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,271 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
+
+	"example.com/typedqueue/contrib/kube/internal/apiserver"
+	"example.com/typedqueue/internal/check"
+)
+
+const (
+	from = "originals"
+	to   = "copies"
+)
+
+func TestMirrorConvergesThroughFailures(t *testing.T) {
+	server := apiserver.Start(t)
+	c := newCluster(t, server.Config())
+	c.putOriginals(0, 2000, "initial")
+	unlabeled := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "unlabeled"}}
+	if _, err := c.client.ConfigMaps(from).Create(t.Context(), unlabeled, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Log("initial sync")
+	spy := newSpy(server.Config())
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		check.ErrorIs(t, "run()", run(t.Context(), spy, from, to), context.Canceled)
+	})
+	c.waitForCopies()
+	check.Equal(t, "lists that were not streamed", spy.lists.Load(), 0)
+	check.Equal(t, "responses that were not protobuf", spy.otherEncodings.Load(), 0)
+
+	t.Log("churn")
+	c.putOriginals(1900, 2100, "churned")
+	c.deleteOriginals(0, 100)
+	c.put(to, "copy", 100, 150, "tampered")
+	c.delete(to, 150, 200)
+	c.waitForCopies()
+
+	t.Log("deletions while the watches expire")
+	spy.withoutWatches(func() {
+		c.deleteOriginals(200, 300)
+		c.delete(to, 300, 400)
+		server.Crash(t)
+	})
+	c.waitForCopies()
+	if got := spy.expirations.Load(); got < 2 {
+		t.Errorf("%d watches expired, want both", got)
+	}
+
+	t.Log("a crash while the controller works through a backlog")
+	spy.withoutWatches(func() { c.putOriginals(400, 800, "before the crash") })
+	c.waitForCopy(400)
+	server.Crash(t)
+	c.putOriginals(700, 900, "after the crash")
+	c.waitForCopies()
+}
+
+// A cluster changes and inspects numbered ConfigMaps through the API.
+type cluster struct {
+	t      *testing.T
+	client corev1client.CoreV1Interface
+	want   map[string]string // the value of each original, by name
+}
+
+func newCluster(t *testing.T, config *rest.Config) *cluster {
+	client := corev1client.NewForConfigOrDie(config)
+	for _, name := range []string{from, to} {
+		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		if _, err := client.Namespaces().Create(t.Context(), namespace, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return &cluster{t: t, client: client, want: make(map[string]string)}
+}
+
+func nameOf(i int) string { return fmt.Sprint("config-", i) }
+
+// put creates or updates the ConfigMaps with numbers in [start, end).
+func (c *cluster) put(namespace, role string, start, end int, value string) {
+	c.t.Helper()
+	client := c.client.ConfigMaps(namespace)
+	for i := start; i < end; i++ {
+		configMap := &corev1.ConfigMap{
+			ObjectMeta: metav1.ObjectMeta{Name: nameOf(i), Labels: map[string]string{roleLabel: role}},
+			Data:       map[string]string{"value": value},
+		}
+		var err error
+		if _, exists := c.want[nameOf(i)]; exists {
+			_, err = client.Update(c.t.Context(), configMap, metav1.UpdateOptions{})
+		} else {
+			_, err = client.Create(c.t.Context(), configMap, metav1.CreateOptions{})
+		}
+		if err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+// delete deletes the ConfigMaps with numbers in [start, end).
+func (c *cluster) delete(namespace string, start, end int) {
+	c.t.Helper()
+	client := c.client.ConfigMaps(namespace)
+	for i := start; i < end; i++ {
+		if err := client.Delete(c.t.Context(), nameOf(i), metav1.DeleteOptions{}); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+func (c *cluster) putOriginals(start, end int, value string) {
+	c.t.Helper()
+	c.put(from, "original", start, end, value)
+	for i := start; i < end; i++ {
+		c.want[nameOf(i)] = value
+	}
+}
+
+func (c *cluster) deleteOriginals(start, end int) {
+	c.t.Helper()
+	c.delete(from, start, end)
+	for i := start; i < end; i++ {
+		delete(c.want, nameOf(i))
+	}
+}
+
+// waitForCopies waits until the copies equal the originals.
+func (c *cluster) waitForCopies() {
+	c.t.Helper()
+	c.waitFor(metav1.ListOptions{}, c.want, 500*time.Millisecond)
+}
+
+// waitForCopy waits until one copy equals its original.
+func (c *cluster) waitForCopy(i int) {
+	c.t.Helper()
+	name := nameOf(i)
+	selectors := metav1.ListOptions{FieldSelector: "metadata.name=" + name}
+	c.waitFor(selectors, map[string]string{name: c.want[name]}, 10*time.Millisecond)
+}
+
+// waitFor polls until the selected copies have the wanted values. If the test is
+// about to time out, it reports how they differ.
+func (c *cluster) waitFor(selectors metav1.ListOptions, want map[string]string, interval time.Duration) {
+	c.t.Helper()
+	for {
+		list, err := c.client.ConfigMaps(to).List(c.t.Context(), selectors)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		got := make(map[string]string)
+		for _, configMap := range list.Items {
+			got[configMap.Name] = configMap.Data["value"]
+		}
+		if maps.Equal(got, want) {
+			return
+		}
+
+		if deadline, ok := c.t.Deadline(); ok && time.Until(deadline) < 30*time.Second {
+			c.t.Fatalf("copies mismatch (-want +got):\n%s", cmp.Diff(want, got))
+		}
+		time.Sleep(interval)
+	}
+}
+
+// A spy is the controller's client. It counts what passes through it, and can
+// interrupt the watches.
+type spy struct {
+	client corev1client.ConfigMapsGetter
+
+	lists          atomic.Int64 // calls to List
+	expirations    atomic.Int64 // watches whose resource version was too old
+	otherEncodings atomic.Int64 // responses that were not protobuf
+
+	interrupted atomic.Bool // withoutWatches is running
+	mu          sync.Mutex  // held by withoutWatches, and while a watch starts
+	watches     []watch.Interface
+}
+
+func newSpy(config *rest.Config) *spy {
+	s := new(spy)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return spyTransport{next: next, spy: s}
+	})
+	s.client = corev1client.NewForConfigOrDie(config)
+	return s
+}
+
+// withoutWatches ends all watches, and lets no others start until f returns.
+func (s *spy) withoutWatches(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.interrupted.Store(true)
+	defer s.interrupted.Store(false)
+	for _, w := range s.watches {
+		w.Stop()
+	}
+	f()
+}
+
+func (s *spy) ConfigMaps(namespace string) corev1client.ConfigMapInterface {
+	return spyClient{ConfigMapInterface: s.client.ConfigMaps(namespace), spy: s}
+}
+
+type spyClient struct {
+	corev1client.ConfigMapInterface
+	spy *spy
+}
+
+func (c spyClient) List(ctx context.Context, options metav1.ListOptions) (*corev1.ConfigMapList, error) {
+	c.spy.lists.Add(1)
+	return c.ConfigMapInterface.List(ctx, options)
+}
+
+func (c spyClient) Watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	c.spy.mu.Lock()
+	defer c.spy.mu.Unlock()
+
+	w, err := c.ConfigMapInterface.Watch(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	c.spy.watches = append(c.spy.watches, w)
+
+	observe := func(e watch.Event) (_ watch.Event, keep bool) {
+		if c.spy.interrupted.Load() {
+			return e, false // Stop may report an error, which would prevent a resumption
+		}
+		if e.Type == watch.Error && apierrors.IsResourceExpired(apierrors.FromObject(e.Object)) {
+			c.spy.expirations.Add(1)
+		}
+		return e, true
+	}
+	return watch.Filter(w, observe), nil
+}
+
+type spyTransport struct {
+	next http.RoundTripper
+	spy  *spy
+}
+
+func (t spyTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.next.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	contentType := resp.Header.Get("Content-Type")
+	if resp.StatusCode == http.StatusOK && !strings.HasPrefix(contentType, runtime.ContentTypeProtobuf) {
+		t.spy.otherEncodings.Add(1)
+	}
+	return resp, nil
+}
