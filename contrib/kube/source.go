@@ -56,7 +56,8 @@ type Client[L runtime.Object] interface {
 //
 // If the server can stream a list, the Informer's Transform is applied to each
 // object as it arrives, so that the whole list is never in memory untransformed.
-// As in client-go, it is applied again when the list is complete.
+// As in client-go, it is applied again when the list is complete. client-go's
+// fake clients cannot stream, so they are asked for an ordinary list.
 //
 // A watch can go silent without failing, for example behind a proxy, which would
 // leave the Store stale. The API server ends a healthy watch within ten minutes,

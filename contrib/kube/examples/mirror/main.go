@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -86,6 +87,7 @@ func run(ctx context.Context, client corev1client.ConfigMapsGetter, from, to str
 		Process:    m.reconcile,
 		Workers:    4,
 		RetryOnAdd: true,
+		Timeout:    time.Minute,
 		Logger:     slog.With("queue", "mirror"),
 	}
 
