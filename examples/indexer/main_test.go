@@ -74,8 +74,13 @@ func TestOnlyBadDocumentIsDiscarded(t *testing.T) {
 		{name: "timeout", err: context.DeadlineExceeded, wantAttempts: 20},
 		{
 			name:         "rejected",
-			resp:         response{status: http.StatusOK, rejected: map[string]error{bad: errors.New("conflict")}},
+			resp:         response{status: http.StatusOK, rejected: map[string]int{bad: http.StatusConflict}},
 			wantAttempts: 20,
+		},
+		{
+			name:         "invalid",
+			resp:         response{status: http.StatusOK, rejected: map[string]int{bad: http.StatusBadRequest}},
+			wantAttempts: 1,
 		},
 	}
 	for _, tt := range tests {
