@@ -87,14 +87,23 @@ func TestInvalidRowsDoNotOpenBreaker(t *testing.T) {
 	})
 }
 
-func TestReadingStopsAtCapacity(t *testing.T) {
+// The database is down, so the queue is full when the signal arrives.
+func TestReadingStopsAtCapacityAndEveryRowIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 
-		err := backfill(ctx, scan(10*capacity), func(context.Context, int) error { return errDown })
-		if got := len(incomplete(t, err).Remaining); got != capacity {
-			t.Errorf("%d rows in the queue, want %d", got, capacity)
+		read := 0
+		ids := func(yield func(int, error) bool) {
+			for read = 1; yield(read, nil); read++ {
+			}
+		}
+		err := backfill(ctx, ids, func(context.Context, int) error { return errDown })
+		if read != capacity+1 {
+			t.Errorf("read %d rows, want %d for the queue and one that waits for room", read, capacity)
+		}
+		if got := len(incomplete(t, err).Remaining); got != read {
+			t.Errorf("%d rows remain, want the %d that were read", got, read)
 		}
 	})
 }

@@ -108,6 +108,25 @@ func TestOnlyBadDocumentIsDiscarded(t *testing.T) {
 	}
 }
 
+// The index is down, so the queue is full when the signal arrives.
+func TestEveryReceivedDocumentIsReportedAfterSignal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		changed := documents(10_000)
+		err := index(ctx, changed, func(context.Context, []string) (response, error) {
+			return response{status: http.StatusServiceUnavailable}, nil
+		})
+
+		received := 10_000 - len(changed)
+		e, ok := errors.AsType[*typedqueue.IncompleteError[string]](err)
+		if !ok || len(e.Remaining) != received {
+			t.Errorf("index() = %v, want %d remaining", err, received)
+		}
+	})
+}
+
 // documents returns a closed channel that holds n IDs.
 func documents(n int) <-chan string {
 	ids := make(chan string, n)
