@@ -165,8 +165,12 @@ var suites = []suite{
 }
 
 // knownFailures holds the tests that cannot pass with typedqueue, by package.
-// They count as failed without being run. docs/conformance.md explains each.
+// They count as failed without being run.
 var knownFailures = map[string]string{
-	"k8s.io/client-go/util/workqueue":     "TestRateLimitingQueue",
+	// It asserts that the queue has one of client-go's unexported types.
+	"k8s.io/client-go/util/workqueue": "TestRateLimitingQueue",
+
+	// It removes an object from an informer's store by hand, so a DeltaFIFO ignores
+	// the later deletion. client-go's informers no longer use a DeltaFIFO.
 	"k8s.io/apiserver/pkg/util/peerproxy": "TestRunPeerDiscoveryCacheSync",
 }
