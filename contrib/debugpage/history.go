@@ -15,17 +15,19 @@ const (
 	retention         = 5 * time.Minute    // how long samples are kept
 	rateWindow        = time.Minute        // the period that rates are averaged over
 	stalledAfter      = time.Minute        // how long ready items may go without a worker
+	growthWindow      = 30 * time.Second   // the period that a backlog is compared over
 	outageItems       = 5                  // how many unsuccessful items make an outage
 	discardWindow     = time.Hour          // how long a discard counts as a problem
 )
 
 // Record samples every queue once a second until ctx is done. The samples feed
-// the rates, and show whether a queue is stalled and when it last discarded an
-// item.
+// the rates, and show whether a queue is stalled, whether its backlog is growing
+// and when it last discarded an item.
 //
 // Without Record, queues are sampled only when the page is requested. Detecting
-// a stall then takes a minute from the first request, and rates require two
-// requests no more than a minute apart.
+// a stall then takes a minute from the first request, detecting growth takes a
+// minute of regular requests, and rates require two requests no more than a
+// minute apart.
 func (p *Page) Record(ctx context.Context) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
@@ -149,6 +151,35 @@ func (o *observation) stalled() (stalled, known bool) {
 		}
 	}
 	return false, false // the wait began before the first sample
+}
+
+// growing reports whether the backlog has been growing throughout the last
+// growthWindow. This is the alert WorkQueueBacklogGrowing with a shorter window.
+// A single comparison would not do, because a steady backlog fluctuates.
+func (o *observation) growing() bool {
+	for _, s := range slices.Backward(o.samples) {
+		if !o.grewUntil(s) {
+			return false
+		}
+		if o.age(s) >= growthWindow {
+			return true
+		}
+	}
+	return false
+}
+
+// grewUntil reports whether more items were ready at end than growthWindow
+// before it, and the queue has not been empty since.
+func (o *observation) grewUntil(end sample) bool {
+	for _, s := range slices.Backward(o.samples) {
+		if s.Ready == 0 {
+			return false
+		}
+		if end.at.Sub(s.at) >= growthWindow {
+			return end.Ready > s.Ready
+		}
+	}
+	return false
 }
 
 // A counter selects one of the counters of a sample.

@@ -3,6 +3,7 @@ package debugpage_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,6 +65,68 @@ func TestStallIsNotRuledOutWithoutRecentSamples(t *testing.T) {
 				time.Sleep(time.Minute)
 				checkShows(t, get(t, p, ""), "1 queue is stalled")
 				checkOmits(t, get(t, p, ""), "too few samples")
+			})
+		})
+	}
+}
+
+func TestGrowingBacklogIsAWarningAboveFailingItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := new(debugpage.Page)
+		must(t, debugpage.WatchStats(p, "invoices", fixedStats{Failing: 1}))
+		q := newQueue[int](t, p, "orders")
+		start(t, p.Record)
+		time.Sleep(time.Second / 2)
+
+		// Each second, 100 items arrive and one is processed.
+		for second := range 61 {
+			checkOmits(t, get(t, p, ""), "growing")
+			for i := range 100 {
+				q.Add(100*second + i)
+			}
+			item, _ := q.Get()
+			q.Done(item)
+			time.Sleep(time.Second)
+		}
+
+		page := get(t, p, "")
+		checkShows(t, page, "1 queue has a growing backlog", "orders (6,039 ready)", queueColumns+" orders growing")
+		if want := `<span class="badge warning">growing</span>`; !strings.Contains(page, want) {
+			t.Errorf("page does not contain %s", want)
+		}
+	})
+}
+
+func TestOnlySustainedGrowthIsReported(t *testing.T) {
+	tests := []struct {
+		name  string
+		ready func(second int) int
+		want  int // the number of seconds for which growth is reported
+	}{
+		{"constant", func(int) int { return 100 }, 0},
+		{"fluctuating", func(s int) int { return 100 + s%7 }, 0},
+		{"burst", func(s int) int { return (1000 - s) * min(s, 1) }, 0},
+		{"emptied regularly", func(s int) int { return s % 50 }, 0},
+		{"growing from the start", func(s int) int { return 1 + s }, 120},
+		{"growing, but empty once", func(s int) int { return max(s-100, 100-s) }, 19},
+		{"growing for a minute", func(s int) int { return 1 + min(s, 60) }, 30},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := new(debugpage.Page)
+				stats := new(fixedStats)
+				must(t, debugpage.WatchStats(p, "q", stats))
+
+				got := 0
+				for second := range 180 {
+					stats.Ready = tt.ready(second)
+					if strings.Contains(get(t, p, "format=json"), `"growing"`) {
+						got++
+					}
+					time.Sleep(time.Second)
+				}
+				checkEqual(t, "seconds with a growing backlog", got, tt.want)
 			})
 		})
 	}
