@@ -6,20 +6,44 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/watchlist"
 
 	"example.com/typedqueue/informer"
 )
 
-// maxWatchDuration is how long a watch may last. A Reflector asks the server to
-// end each watch within ten minutes, but does not check that it does.
-const maxWatchDuration = 15 * time.Minute
+const (
+	// acceptTimeout is how long the server may take to accept a watch. The REST
+	// client would silently retry the request for several minutes. Its dial
+	// timeout of 30 seconds comes first, so that the error can name that cause.
+	acceptTimeout = 45 * time.Second
+
+	// progressTimeout is how long a source may go without progress. It exceeds the
+	// longest timeout that a Reflector sets on a watch, which is ten minutes.
+	progressTimeout = 15 * time.Minute
+
+	// minWatchDuration is how long a watch without events must last to count as
+	// having worked. The value is the Reflector's.
+	minWatchDuration = time.Second
+)
+
+var (
+	errNoProgress = fmt.Errorf("no list, event or completed watch for %v", progressTimeout)
+	errShortWatch = errors.New("the connection was closed at the start of a watch")
+
+	// errNoWatch is all that a Reflector learns of a failed request for a watch.
+	// It does not retry this error, and falls back to List if it was streaming.
+	errNoWatch = errors.New("no watch")
+)
 
 // KeyOf returns obj's namespace and name. It is the key function for an Informer
 // or Store of Kubernetes objects.
@@ -29,12 +53,17 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 
 // A Client lists and watches one resource, whose lists have type L. The clients of
 // a clientset implement it, as do the dynamic and metadata clients.
+//
+// [Source] asks Watch to stream the list, by setting options.SendInitialEvents. A
+// client that cannot do so, such as one that merges several watches or wraps a
+// fake, must say so with the method that client-go's informers look for:
+//
+//	func (myClient) IsWatchListSemanticsUnSupported() bool { return true }
 type Client[L runtime.Object] interface {
 	// List returns the objects that match options.
 	List(ctx context.Context, options metav1.ListOptions) (L, error)
 
-	// Watch reports changes to the objects that match options. If it does not
-	// support options.SendInitialEvents, it must fail when that is set.
+	// Watch reports changes to the objects that match options.
 	Watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error)
 }
 
@@ -48,20 +77,28 @@ type Client[L runtime.Object] interface {
 //	source := kube.Source[*corev1.Pod]("shop/pods", client, metav1.ListOptions{})
 //	pods := informer.New(kube.KeyOf, source)
 //
-// The source runs a [cache.Reflector], which resumes interrupted watches. If a
-// watch cannot be resumed, for example because the resource version has expired,
-// the source fails and the Informer relists after a backoff. If a list contains
-// an object that is not a T, the source also fails. If a watch delivers such an
-// object, the object is ignored.
+// The source runs a [cache.Reflector], which resumes a watch that ends without an
+// error. After an error, such as a refused connection or an expired resource
+// version, the source fails: the Informer reports the cause, and relists after a
+// backoff. The source also fails if:
 //
-// If the server can stream a list, the Informer's Transform is applied to each
-// object as it arrives, so that the whole list is never in memory untransformed.
-// As in client-go, it is applied again when the list is complete. client-go's
-// fake clients cannot stream, so they are asked for an ordinary list.
+//   - It receives an object that is not a T.
+//   - The server has not accepted a watch after 45 seconds, because it is
+//     unreachable or keeps answering with Retry-After.
+//   - Fifteen minutes pass without a list, an event, or a watch that lasts until
+//     its timeout. A connection can go silent without failing, for example
+//     behind a proxy.
 //
-// A watch can go silent without failing, for example behind a proxy, which would
-// leave the Store stale. The API server ends a healthy watch within ten minutes,
-// so the source fails if a watch or a list has not ended after fifteen.
+// The source asks the server to stream each list, and falls back to an ordinary
+// list if the stream does not complete or client is one of client-go's fakes. An
+// ordinary list that is answered with Retry-After fails only after the client has
+// waited and retried ten times.
+//
+// The Informer's Transform is applied to each streamed object as it arrives, so
+// that the whole list is never in memory untransformed. As in client-go, it is
+// applied again when the list is complete, so it must be idempotent: one that
+// records the size of a field and then drops the field ends up recording zero. A
+// test with a fake client applies it only once, and does not reveal that mistake.
 //
 // Source panics if name is empty or client is nil.
 func Source[T, L runtime.Object](
@@ -74,113 +111,225 @@ func Source[T, L runtime.Object](
 		panic("typedqueue: nil client")
 	}
 
-	var watchdog *time.Timer // ends the current call to the source
-	lw := newListWatch(client, selectors, func() { watchdog.Reset(maxWatchDuration) })
-
 	// All calls to the source share one Reflector, which remembers the latest
 	// resource version. Otherwise a relist from a lagging server could go back in
 	// time.
 	store := new(reflectorStore[T])
+	withSelectors := func(options metav1.ListOptions) metav1.ListOptions {
+		options.LabelSelector = selectors.LabelSelector
+		options.FieldSelector = selectors.FieldSelector
+		return options
+	}
+	lw := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
+			if err := ctx.Err(); err != nil {
+				return nil, err // the Reflector falls back to List even when canceled
+			}
+			return client.List(ctx, withSelectors(options))
+		},
+		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+			return store.monitor.watch(ctx, client.Watch, withSelectors(options))
+		},
+	}
 	reflector := cache.NewReflectorWithOptions(lw, nil, store, cache.ReflectorOptions{
 		Name:            name,
 		TypeDescription: reflect.TypeFor[T]().String(),
 	})
 
 	return func(ctx context.Context, sink informer.Sink[T]) error {
-		watchCtx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		watchdog = time.AfterFunc(maxWatchDuration, cancel)
-		defer watchdog.Stop()
+		callCtx, cancel := context.WithCancelCause(ctx)
+		m := &monitor{
+			fail:      cancel,
+			watchdog:  time.AfterFunc(progressTimeout, func() { cancel(errNoProgress) }),
+			mayStream: canStream(client),
+		}
+		defer func() {
+			cancel(nil)
+			m.relays.Wait()
+			m.watchdog.Stop()
+		}()
 
 		store.sink = sink
-		err := reflector.ListAndWatchWithContext(watchCtx)
+		store.monitor = m
+		err := reflector.ListAndWatchWithContext(callCtx)
 		switch {
 		case ctx.Err() != nil:
-			return err
-		case watchCtx.Err() != nil:
-			return fmt.Errorf("kube: %s: a list or watch has not ended after %v", name, maxWatchDuration)
+			return nil
+		case callCtx.Err() != nil:
+			err = context.Cause(callCtx)
 		case err == nil:
-			// The Reflector logs why a watch failed, but returns nil.
-			return fmt.Errorf("kube: %s: the watch has expired or failed", name)
-		default:
-			return fmt.Errorf("kube: %s: %w", name, err)
+			err = errShortWatch // the only failure that the Reflector detects by itself
 		}
+		return fmt.Errorf("kube: %s: %w", name, err)
 	}
 }
 
-// newListWatch adapts client to a Reflector. It adds selectors to each request,
-// and calls beforeWatch before it starts a watch.
-func newListWatch[L runtime.Object](
-	client Client[L], selectors metav1.ListOptions, beforeWatch func(),
-) *cache.ListWatch {
-	withSelectors := func(options metav1.ListOptions) metav1.ListOptions {
-		options.LabelSelector = selectors.LabelSelector
-		options.FieldSelector = selectors.FieldSelector
-		return options
-	}
-	return &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
-			return client.List(ctx, withSelectors(options))
-		},
-		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-			if options.SendInitialEvents != nil && isFake(client) {
-				return nil, errors.ErrUnsupported // the Reflector falls back to List
-			}
-			beforeWatch()
-			return client.Watch(ctx, withSelectors(options))
-		},
-	}
+// canStream reports whether client may be asked to stream a list.
+func canStream(client any) bool {
+	return !watchlist.DoesClientNotSupportWatchListSemantics(client) && !isFake(client)
 }
 
 // isFake reports whether client is one of the fakes that client-go provides and
 // generates for tests. They accept a request to stream a list but never complete
-// it, and all they have in common is the name of their packages.
+// it. A fake clientset declares that, but the clients that it returns do not, and
+// all they have in common is the name of their packages.
 func isFake(client any) bool {
 	return strings.HasPrefix(reflect.TypeOf(client).String(), "*fake.")
 }
 
-// A reflectorStore adapts a Sink to [cache.TransformingStore].
+// A monitor supervises the watches of one call to a source. A Reflector would
+// retry some of their errors forever and discard the others, so the monitor keeps
+// all of them from the Reflector, and ends the call instead.
+type monitor struct {
+	fail      context.CancelCauseFunc // ends the call with an error
+	watchdog  *time.Timer             // calls fail unless there is progress
+	mayStream bool                    // the client can stream, and has not been asked to yet
+	relays    sync.WaitGroup
+}
+
+// A watchFunc is the Watch method of a Client.
+type watchFunc = func(context.Context, metav1.ListOptions) (watch.Interface, error)
+
+// watch starts a watch for the Reflector.
+func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.ListOptions) (watch.Interface, error) {
+	listing := options.SendInitialEvents != nil
+	if listing {
+		if !m.mayStream {
+			return nil, errNoWatch
+		}
+		m.mayStream = false // the Reflector would repeat an incomplete stream forever
+	}
+
+	// The server's clock may be a little faster than ours.
+	timeout := time.Duration(*options.TimeoutSeconds) * time.Second
+	completeAt := time.Now().Add(timeout - time.Second)
+
+	// A deadline on ctx would also end the watch after it has been accepted.
+	ctx, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(acceptTimeout, cancel)
+	w, err := start(ctx, options)
+	timedOut := !timer.Stop()
+	if err != nil {
+		cancel()
+		if timedOut {
+			m.fail(fmt.Errorf("no watch after %v; the server is unreachable or throttling: %v", acceptTimeout, err))
+		} else {
+			m.watchFailed(err, listing)
+		}
+		return nil, errNoWatch
+	}
+
+	events := make(chan watch.Event)
+	m.relays.Go(func() {
+		defer close(events)
+		defer cancel()
+		defer w.Stop()
+		m.relay(ctx, w.ResultChan(), events, listing, completeAt)
+	})
+	return watch.NewProxyWatcher(events), nil
+}
+
+// relay forwards the events of a watch until it ends or fails, or ctx is done. If
+// listing is true, the watch begins with a list. If it lasts until completeAt, it
+// has reached its timeout.
+func (m *monitor) relay(
+	ctx context.Context, in <-chan watch.Event, out chan<- watch.Event, listing bool, completeAt time.Time,
+) {
+	accepted := time.Now()
+	empty := true
+	for {
+		var event watch.Event
+		var ok bool
+		select {
+		case event, ok = <-in:
+		case <-ctx.Done():
+			return
+		}
+
+		switch {
+		case !ok && listing:
+			return // the Reflector falls back to List
+		case !ok && empty && time.Since(accepted) < minWatchDuration:
+			// When the REST client gives up on connections that keep breaking, it
+			// returns a closed watch and no error. The relist reports the cause.
+			m.fail(errShortWatch)
+			return
+		case !ok:
+			if time.Now().After(completeAt) {
+				m.progress()
+			}
+			return // the Reflector resumes the watch
+		case event.Type == watch.Error:
+			m.watchFailed(apierrors.FromObject(event.Object), listing)
+			return
+		case listing:
+			listing = !endsList(event)
+		default:
+			m.progress()
+		}
+		empty = false
+
+		select {
+		case out <- event:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// watchFailed ends the call with err, unless the watch was streaming a list and an
+// ordinary list may do better. That would not help if the server is down, and
+// would only add to its load if it is throttling.
+func (m *monitor) watchFailed(err error, listing bool) {
+	if !listing || utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err) {
+		m.fail(fmt.Errorf("failed to watch: %w", err))
+	}
+}
+
+// progress records evidence that the sink is up to date.
+func (m *monitor) progress() {
+	m.watchdog.Reset(progressTimeout)
+}
+
+// endsList reports whether event is the bookmark that ends a streaming list.
+func endsList(event watch.Event) bool {
+	obj, ok := event.Object.(metav1.Object)
+	return ok && event.Type == watch.Bookmark && obj.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true"
+}
+
+// A reflectorStore adapts a Sink to [cache.TransformingStore]. Its fields belong
+// to the current call to the source.
 type reflectorStore[T any] struct {
-	sink informer.Sink[T]
+	sink    informer.Sink[T]
+	monitor *monitor
 }
 
-func (s *reflectorStore[T]) Add(obj any) error {
-	typed, err := as[T](obj)
-	if err != nil {
-		return err
-	}
-	s.sink.Add(typed)
-	return nil
-}
-
-func (s *reflectorStore[T]) Update(obj any) error {
-	typed, err := as[T](obj)
-	if err != nil {
-		return err
-	}
-	s.sink.Update(typed)
-	return nil
-}
-
-func (s *reflectorStore[T]) Delete(obj any) error {
-	typed, err := as[T](obj)
-	if err != nil {
-		return err
-	}
-	s.sink.Delete(typed)
-	return nil
-}
+func (s *reflectorStore[T]) Add(obj any) error    { return s.deliver(obj, s.sink.Add) }
+func (s *reflectorStore[T]) Update(obj any) error { return s.deliver(obj, s.sink.Update) }
+func (s *reflectorStore[T]) Delete(obj any) error { return s.deliver(obj, s.sink.Delete) }
 
 func (s *reflectorStore[T]) Replace(list []any, _ string) error {
-	objs := make([]T, len(list))
-	for i, obj := range list {
-		typed, err := as[T](obj)
-		if err != nil {
+	objs := make([]T, 0, len(list))
+	for _, obj := range list {
+		if err := s.deliver(obj, func(typed T) { objs = append(objs, typed) }); err != nil {
 			return err
 		}
-		objs[i] = typed
 	}
 	s.sink.Replace(objs)
+	s.monitor.progress()
+	return nil
+}
+
+// deliver passes obj to f if it is a T. Otherwise it ends the call, since the
+// Reflector would only log the error and keep watching.
+func (s *reflectorStore[T]) deliver(obj any, f func(T)) error {
+	typed, ok := obj.(T)
+	if !ok {
+		err := fmt.Errorf("got a %T, want a %v", obj, reflect.TypeFor[T]())
+		s.monitor.fail(err)
+		return err
+	}
+	f(typed)
 	return nil
 }
 
@@ -201,13 +350,4 @@ func (s *reflectorStore[T]) Transformer() cache.TransformFunc {
 		}
 		return sink.Transform(typed), nil
 	}
-}
-
-// as returns obj as a T, or an error if it has another type.
-func as[T any](obj any) (T, error) {
-	typed, ok := obj.(T)
-	if !ok {
-		return typed, fmt.Errorf("got a %T, want a %v", obj, reflect.TypeFor[T]())
-	}
-	return typed, nil
 }

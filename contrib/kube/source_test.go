@@ -4,12 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,6 +30,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
 	"k8s.io/client-go/kubernetes/scheme"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
 
@@ -127,6 +133,7 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				server.Add(new(corev1.Node))
 				server.Delete(new(corev1.Node))
 			},
+			wantErr: "ns/pods: got a *v1.Node, want a *v1.Pod",
 		},
 		{
 			name: "expired resource version",
@@ -137,16 +144,16 @@ func TestSourceReportsEveryChange(t *testing.T) {
 				server.ResetWatch()
 			},
 			want:    []podEvent{updatedA, deletedB, addedC},
-			wantErr: "ns/pods: too old resource version",
+			wantErr: "ns/pods: failed to watch: too old resource version",
 		},
 		{
 			name: "failed watch",
 			change: func(server fakeServer) {
 				server.AddDropWatch(newPod("c", "node1"))
-				server.Broadcaster.Action(watch.Error, new(metav1.Status))
+				server.Broadcaster.Action(watch.Error, &metav1.Status{Status: metav1.StatusFailure, Message: "no quorum"})
 			},
 			want:    []podEvent{addedC},
-			wantErr: "ns/pods: the watch has expired or failed",
+			wantErr: "ns/pods: failed to watch: no quorum",
 		},
 		{
 			name: "failed lists",
@@ -203,7 +210,7 @@ func TestSourceRelistsAfterSilentWatch(t *testing.T) {
 		check.Equal(t, "events", got, []podEvent{
 			{Type: typedqueue.Updated, Name: "a", OldNode: "node1", Node: "node2"},
 		})
-		const want = "ns/pods: a list or watch has not ended after 15m"
+		const want = "ns/pods: no list, event or completed watch for 15m"
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("source error = %v, want %q", err, want)
 		}
@@ -233,6 +240,223 @@ func TestSourceKeepsWatchingWhenNothingChanges(t *testing.T) {
 			t.Errorf("source error = %v, want nil", err)
 		}
 	})
+}
+
+// The fake server never ends a watch, so only the events show that it is alive.
+func TestSourceKeepsWatchingWhileEventsArrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeServer(t, newPod("a", "node1"))
+		pods := newPodInformer(server)
+		recorder := recordPods(pods)
+		go pods.Run(t.Context())
+
+		for range 6 {
+			check.Advance(10 * time.Minute)
+			server.Modify(newPod("a", "node2"))
+		}
+
+		if _, err := recorder.take(); err != nil {
+			t.Errorf("source error = %v, want nil", err)
+		}
+	})
+}
+
+// A responder answers the requests of a real REST client, without a network.
+type responder func(*http.Request) (*http.Response, error)
+
+func (r responder) RoundTrip(req *http.Request) (*http.Response, error) { return r(req) }
+
+func (r responder) pods() corev1client.PodInterface {
+	return corev1client.NewForConfigOrDie(&rest.Config{Transport: r, QPS: -1}).Pods("ns")
+}
+
+// Bodies of responses.
+const (
+	podJSON    = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "resourceVersion": "1"}}`
+	podList    = `{"apiVersion": "v1", "kind": "PodList", "items": [` + podJSON + `]}`
+	addedEvent = `{"type": "ADDED", "object": ` + podJSON + `}`
+	endOfList  = `{"type": "BOOKMARK", "object": {"apiVersion": "v1", "kind": "Pod",
+		"metadata": {"resourceVersion": "1", "annotations": {"k8s.io/initial-events-end": "true"}}}}`
+)
+
+func status(code int, message string) string {
+	const format = `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": %d, "message": %q}`
+	return fmt.Sprintf(format, code, message)
+}
+
+func errorEvent(code int, message string) string {
+	return `{"type": "ERROR", "object": ` + status(code, message) + `}`
+}
+
+// respond responds with body, and ends the response after d.
+func respond(code int, body string, d time.Duration) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		r, w := io.Pipe()
+		go func() {
+			io.WriteString(w, body)
+			w.CloseWithError(sleep(req.Context(), d))
+		}()
+		header := http.Header{"Content-Type": {"application/json"}}
+		return &http.Response{StatusCode: code, Header: header, Body: r}, nil
+	}
+}
+
+// throttle responds as an overloaded API server does.
+func throttle(retryAfter string) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		resp, err := respond(http.StatusTooManyRequests, status(429, "too many requests"), 0)(req)
+		resp.Header.Set("Retry-After", retryAfter)
+		return resp, err
+	}
+}
+
+// failAfter fails with a network error after d.
+func failAfter(d time.Duration, cause error) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		if err := sleep(req.Context(), d); err != nil {
+			return nil, err
+		}
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: cause}
+	}
+}
+
+// onlyWatches passes the watches to r, and answers ordinary lists.
+func onlyWatches(r responder) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		if req.URL.Query().Has("watch") {
+			return r(req)
+		}
+		return respond(http.StatusOK, podList, 0)(req)
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	if d == 0 {
+		return nil
+	}
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestSourceReportsWhyItIsNotCurrent(t *testing.T) {
+	tests := []struct {
+		name   string
+		fault  responder
+		want   string
+		within time.Duration
+	}{
+		{"refused", failAfter(0, syscall.ECONNREFUSED), "connection refused", time.Second},
+		{"reset", failAfter(0, syscall.ECONNRESET), "connection reset", time.Minute},
+		{"dial timeout", failAfter(30*time.Second, os.ErrDeadlineExceeded), "i/o timeout", time.Minute},
+		{"no response", failAfter(time.Hour, errFailed), "no watch after 45s", time.Minute},
+		{"429", throttle("1"), "too many requests", time.Minute},
+		{"429 with a long delay", throttle("32"), "throttling", time.Minute},
+		{"403", onlyWatches(respond(403, status(403, "forbidden"), 0)), "forbidden", time.Second},
+		{"410 event", onlyWatches(respond(200, errorEvent(410, "too old"), 0)), "too old", time.Second},
+		{"429 event", onlyWatches(respond(200, errorEvent(429, "slow down"), 0)), "slow down", time.Second},
+		{"500 event", onlyWatches(respond(200, errorEvent(500, "no quorum"), 0)), "no quorum", time.Second},
+		{"garbage", onlyWatches(respond(200, "<html>", 0)), "unable to decode", time.Second},
+		{"watches that end at once", onlyWatches(respond(200, "", 0)), "start of a watch", time.Second},
+		{"watches that end early", onlyWatches(respond(200, "", 5*time.Second)), "for 15m", 16 * time.Minute},
+		{"silence", respond(200, "", time.Hour), "for 15m", 16 * time.Minute},
+	}
+	for _, tt := range tests {
+		for when, healthyFor := range map[string]time.Duration{"before": 0, "after": time.Minute} {
+			check.Bubble(t, tt.name+" "+when+" the sync", func(t *testing.T) {
+				server := responder(func(req *http.Request) (*http.Response, error) {
+					if check.Elapsed() < healthyFor {
+						return respond(http.StatusOK, addedEvent+endOfList, healthyFor)(req)
+					}
+					return tt.fault(req)
+				})
+				var log check.LogRecorder
+				var reported atomic.Bool
+				pods := newPodInformer(server.pods())
+				pods.Logger = log.Logger()
+				pods.OnError = func(err error) {
+					if strings.Contains(err.Error(), tt.want) {
+						reported.Store(true)
+					}
+				}
+				go pods.Run(t.Context())
+
+				check.Advance(healthyFor + tt.within)
+
+				lines := strings.Join(log.Lines(), "\n")
+				if !reported.Load() || !strings.Contains(lines, tt.want) {
+					t.Errorf("%q has not reached both OnError and the log:\n%s", tt.want, lines)
+				}
+			})
+		}
+	}
+}
+
+func TestSourceStopsAtOnceDuringOutage(t *testing.T) {
+	faults := map[string]responder{"refused": failAfter(0, syscall.ECONNREFUSED), "429": throttle("1")}
+	for name, fault := range faults {
+		check.Bubble(t, name, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+
+			newPodInformer(fault.pods()).Run(ctx)
+
+			check.Equal(t, "time when Run returned", check.Elapsed(), time.Hour)
+		})
+	}
+}
+
+func TestSourceFallsBackToOrdinaryList(t *testing.T) {
+	streams := map[string]responder{
+		"rejected":       respond(422, status(422, "invalid"), 0),
+		"expired":        respond(410, status(410, "too old"), 0),
+		"failed":         respond(200, addedEvent+errorEvent(410, "too old"), 0),
+		"without an end": respond(200, addedEvent, 10*time.Second),
+	}
+	for name, stream := range streams {
+		check.Bubble(t, name, func(t *testing.T) {
+			var requests atomic.Int64
+			pods := newPodInformer(onlyWatches(func(req *http.Request) (*http.Response, error) {
+				if req.URL.Query().Has("sendInitialEvents") && requests.Add(1) < 1000 {
+					return stream(req)
+				}
+				return respond(http.StatusOK, "", time.Hour)(req)
+			}).pods())
+			pods.OnError = func(err error) { t.Errorf("source error = %v, want none", err) }
+			go pods.Run(t.Context())
+
+			check.Advance(time.Minute)
+
+			check.Equal(t, "number of stored objects", pods.Store().Len(), 1)
+			check.Equal(t, "streaming requests", requests.Load(), 1)
+		})
+	}
+}
+
+// An ordinary list would need more memory, in the client and in the server.
+func TestSourceStreamsAgainAfterOutage(t *testing.T) {
+	faults := map[string]responder{"refused": failAfter(0, syscall.ECONNREFUSED), "429": throttle("1")}
+	for name, fault := range faults {
+		check.Bubble(t, name, func(t *testing.T) {
+			pods := newPodInformer(responder(func(req *http.Request) (*http.Response, error) {
+				if !req.URL.Query().Has("sendInitialEvents") {
+					t.Errorf("got a request for %v, want only streaming lists", req.URL)
+				}
+				if check.Elapsed() < time.Minute {
+					return fault(req)
+				}
+				return respond(http.StatusOK, addedEvent+endOfList, time.Hour)(req)
+			}).pods())
+			go pods.Run(t.Context())
+
+			check.Advance(3 * time.Minute)
+
+			check.Equal(t, "number of stored objects", pods.Store().Len(), 1)
+		})
+	}
 }
 
 func TestSourceListsAtTheStartOfEachCall(t *testing.T) {
@@ -314,7 +538,6 @@ func TestSourceTransformsStreamedObjectsAsTheyArrive(t *testing.T) {
 func TestSourceRejectsStreamingListWithWrongType(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := streamingServer{fakeServer: newFakeServer(t), stream: watch.NewFake()}
-		server.ListError = errFailed // after a failed stream, the Reflector calls List
 		pods := newPodInformer(server)
 		go pods.Run(t.Context())
 
