@@ -5,10 +5,12 @@
 //	go run . -from default -to staging
 //
 // It connects as kubectl does or, in a pod, with the pod's service account.
+// With -leader-elect, several replicas can run, and one of them works at a time.
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	"flag"
 	"log"
 	"log/slog"
@@ -24,7 +26,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/client-go/tools/leaderelection"
+	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
@@ -37,6 +42,7 @@ const roleLabel = "example.com/mirror"
 func main() {
 	from := flag.String("from", "", "the `namespace` of the originals")
 	to := flag.String("to", "", "the `namespace` of the copies")
+	leaderElect := flag.Bool("leader-elect", false, "work only while holding a Lease in the namespace of the copies")
 	flag.Parse()
 	if *from == "" || *to == "" {
 		log.Fatal("-from and -to are required")
@@ -57,12 +63,68 @@ func main() {
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal exits at once
 
-	if err := run(ctx, client, *from, *to); err != nil && ctx.Err() == nil {
+	controller := func(ctx context.Context) error { return run(ctx, client, *from, *to) }
+	if *leaderElect {
+		err = runAsLeader(ctx, config, types.NamespacedName{Namespace: *to, Name: "mirror"}, controller)
+	} else {
+		err = controller(ctx)
+	}
+	if err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
 
-// run mirrors one namespace to another until ctx is done.
+// runAsLeader acquires the lease, calls controller, and renews the lease until
+// controller returns. Another replica takes over once the lease has expired. If
+// the lease cannot be renewed, runAsLeader exits the process.
+func runAsLeader(
+	ctx context.Context, config *rest.Config, lease types.NamespacedName, controller func(context.Context) error,
+) error {
+	const renewDeadline = 10 * time.Second
+
+	hostname, err := os.Hostname()
+	if err != nil {
+		return err
+	}
+	identity := resourcelock.ResourceLockConfig{Identity: hostname + "_" + rand.Text()}
+	lock, err := resourcelock.NewFromKubeconfig(
+		resourcelock.LeasesResourceLock, lease.Namespace, lease.Name, identity, config, renewDeadline)
+	if err != nil {
+		return err
+	}
+
+	// The election outlives ctx, so that the attempts in flight finish under the
+	// lease.
+	electionCtx, endElection := context.WithCancel(context.WithoutCancel(ctx))
+	defer endElection()
+
+	// ReleaseOnCancel would hasten a takeover. But it also delays OnStoppedLeading
+	// after a failed renewal, until another replica may be the leader.
+	elected := make(chan struct{})
+	go leaderelection.RunOrDie(electionCtx, leaderelection.LeaderElectionConfig{
+		Lock:          lock,
+		LeaseDuration: 15 * time.Second,
+		RenewDeadline: renewDeadline,
+		RetryPeriod:   2 * time.Second,
+		Callbacks: leaderelection.LeaderCallbacks{
+			OnStartedLeading: func(context.Context) { close(elected) },
+			OnStoppedLeading: func() {
+				if electionCtx.Err() == nil {
+					log.Fatalf("lost the lease %v", lease) // there is no time for a grace period
+				}
+			},
+		},
+	})
+
+	select {
+	case <-elected:
+		return controller(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// run mirrors one namespace to another until ctx is done or an informer stops.
 func run(ctx context.Context, client corev1client.ConfigMapsGetter, from, to string) error {
 	originals := newInformer(client, from, "original")
 	copies := newInformer(client, to, "copy")
@@ -83,18 +145,24 @@ func run(ctx context.Context, client corev1client.ConfigMapsGetter, from, to str
 		client:    client.ConfigMaps(to),
 	}
 	runner := typedqueue.Runner[types.NamespacedName]{
-		Queue:      &queue,
-		Process:    m.reconcile,
-		Workers:    4,
-		RetryOnAdd: true,
-		Timeout:    time.Minute,
-		Logger:     slog.With("queue", "mirror"),
+		Queue:       &queue,
+		Process:     m.reconcile,
+		Workers:     4,
+		RetryOnAdd:  true,
+		GracePeriod: 20 * time.Second, // a pod has 30 by default
+		Logger:      slog.With("queue", "mirror"),
 	}
 
+	// The informers outlive the runner, because its last attempts may be waiting
+	// for them in WaitForWrite.
+	informerCtx, stopInformers := context.WithCancel(context.WithoutCancel(ctx))
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return originals.Run(ctx) })
-	g.Go(func() error { return copies.Run(ctx) })
-	g.Go(func() error { return runner.Run(ctx) })
+	g.Go(func() error { return originals.Run(informerCtx) })
+	g.Go(func() error { return copies.Run(informerCtx) })
+	g.Go(func() error {
+		defer stopInformers()
+		return runner.Run(ctx)
+	})
 	return g.Wait()
 }
 

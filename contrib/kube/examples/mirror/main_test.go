@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
+	"log/slog"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,6 +33,7 @@ const (
 )
 
 func TestMirrorConvergesThroughFailures(t *testing.T) {
+	t.Parallel()
 	server := apiserver.Start(t)
 	c := newCluster(t, server.Config())
 	c.putOriginals(0, 2000, "initial")
@@ -40,11 +44,7 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 
 	t.Log("initial sync")
 	spy := newSpy(server.Config())
-	var wg sync.WaitGroup
-	t.Cleanup(wg.Wait)
-	wg.Go(func() {
-		check.ErrorIs(t, "run()", run(t.Context(), spy, from, to), context.Canceled)
-	})
+	first := startController(t, spy)
 	c.waitForCopies()
 	check.Equal(t, "lists that were not streamed", spy.lists.Load(), 0)
 	check.Equal(t, "responses that were not protobuf", spy.otherEncodings.Load(), 0)
@@ -73,6 +73,79 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 	server.Crash(t)
 	c.putOriginals(700, 900, "after the crash")
 	c.waitForCopies()
+
+	t.Log("an outage after the initial sync")
+	server.Kill(t)
+	first.stopDuringOutage()
+
+	t.Log("an outage from the start")
+	startController(t, spy).stopDuringOutage()
+}
+
+// A controller is a call to run.
+type controller struct {
+	t    *testing.T
+	log  check.LogRecorder
+	stop func() // cancels the call and waits for it
+}
+
+// startController calls run, and records the default log until the test ends.
+func startController(t *testing.T, client corev1client.ConfigMapsGetter) *controller {
+	c := &controller{t: t}
+
+	// SetDefault also reconfigures package log.
+	logger, output, flags := slog.Default(), log.Writer(), log.Flags()
+	t.Cleanup(func() {
+		slog.SetDefault(logger)
+		log.SetOutput(output)
+		log.SetFlags(flags)
+		if t.Failed() {
+			t.Log(strings.Join(c.log.Lines(), "\n"))
+		}
+	})
+	slog.SetDefault(c.log.Logger())
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { check.ErrorIs(t, "run()", run(ctx, client, from, to), context.Canceled) })
+	c.stop = func() {
+		cancel()
+		wg.Wait()
+	}
+	t.Cleanup(c.stop)
+	return c
+}
+
+// stopDuringOutage waits for both informers to report a refused connection, and
+// then checks that the controller stops promptly.
+func (c *controller) stopDuringOutage() {
+	c.t.Helper()
+	for _, namespace := range []string{from, to} {
+		// Skip the outages from which the informer has recovered.
+		waitUntil(c.t, "the informer for "+namespace+" reports the outage", func() bool {
+			for _, line := range slices.Backward(c.log.Lines()) {
+				if strings.Contains(line, "informer="+namespace) {
+					return strings.Contains(line, "connection refused")
+				}
+			}
+			return false
+		})
+	}
+
+	start := time.Now()
+	c.stop()
+	check.Between(c.t, "time to stop", time.Since(start), 0, time.Second)
+}
+
+// waitUntil polls until done returns true, or the test is about to time out.
+func waitUntil(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for !done() {
+		if deadline, ok := t.Deadline(); ok && time.Until(deadline) < 30*time.Second {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
 }
 
 // A cluster changes and inspects numbered ConfigMaps through the API.
@@ -191,7 +264,7 @@ type spy struct {
 	otherEncodings atomic.Int64 // responses that were not protobuf
 
 	interrupted atomic.Bool // withoutWatches is running
-	mu          sync.Mutex  // held by withoutWatches, and while a watch starts
+	mu          sync.Mutex  // held while a watch starts
 	watches     []watch.Interface
 }
 
@@ -204,17 +277,24 @@ func newSpy(config *rest.Config) *spy {
 	return s
 }
 
-// withoutWatches ends all watches, and lets no others start until f returns.
+// withoutWatches ends all watches, and keeps any others from reaching the server
+// until f returns.
 func (s *spy) withoutWatches(f func()) {
+	s.setInterrupted(true)
+	defer s.setInterrupted(false)
+	f()
+}
+
+// setInterrupted ends all watches, so that the setting applies to their successors.
+func (s *spy) setInterrupted(interrupted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.interrupted.Store(true)
-	defer s.interrupted.Store(false)
+	s.interrupted.Store(interrupted)
 	for _, w := range s.watches {
 		w.Stop()
 	}
-	f()
+	s.watches = nil
 }
 
 func (s *spy) ConfigMaps(namespace string) corev1client.ConfigMapInterface {
@@ -234,6 +314,12 @@ func (c spyClient) List(ctx context.Context, options metav1.ListOptions) (*corev
 func (c spyClient) Watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
 	c.spy.mu.Lock()
 	defer c.spy.mu.Unlock()
+
+	if c.spy.interrupted.Load() {
+		silent := watch.NewFake()
+		c.spy.watches = append(c.spy.watches, silent)
+		return silent, nil
+	}
 
 	w, err := c.ConfigMapInterface.Watch(ctx, options)
 	if err != nil {

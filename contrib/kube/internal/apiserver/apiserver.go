@@ -69,9 +69,8 @@ func (s *Server) KubeConfig() []byte {
 	return s.env.KubeConfig
 }
 
-// Crash kills kube-apiserver with SIGKILL, and starts it again at the same
-// address. The objects survive, but the history that watches resume from is lost.
-func (s *Server) Crash(t testing.TB) {
+// Kill kills kube-apiserver with SIGKILL.
+func (s *Server) Kill(t testing.TB) {
 	t.Helper()
 	kill := exec.Command("sh", "-c", `kill -KILL "$(cat "$0")"`, s.pidFile)
 	if out, err := kill.CombinedOutput(); err != nil {
@@ -79,11 +78,17 @@ func (s *Server) Crash(t testing.TB) {
 	}
 
 	// Stop waits for the process to exit, and so to release its port.
-	apiServer := s.env.ControlPlane.APIServer
-	if err := apiServer.Stop(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := s.env.ControlPlane.APIServer.Stop(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		t.Fatal(err)
 	}
-	if err := apiServer.Start(); err != nil {
+}
+
+// Crash kills kube-apiserver, and starts it again at the same address. The
+// objects survive, but the history that watches resume from is lost.
+func (s *Server) Crash(t testing.TB) {
+	t.Helper()
+	s.Kill(t)
+	if err := s.env.ControlPlane.APIServer.Start(); err != nil {
 		t.Fatal(err)
 	}
 }
