@@ -34,6 +34,10 @@ const recheckInterval = 10 * time.Second
 // error, WaitForWrite returns that error. Otherwise WaitForWrite logs a warning
 // and keeps waiting.
 //
+// The Get method of the dynamic client also takes subresources, so wrap it in a
+// closure. client-go's fake clients do not assign resource versions, so with them
+// WaitForWrite returns as soon as store contains any version of the object.
+//
 // WaitForWrite returns ctx.Err() if ctx is done first. Avoid giving ctx a
 // deadline, for example with [typedqueue.Runner.Timeout]. If the deadline ends
 // the wait, the reconciliation is retried and may still see the stale cache.
