@@ -2,15 +2,21 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -19,6 +25,10 @@ const (
 
 	// retryInterval is the time between attempts at a request that has failed.
 	retryInterval = time.Second
+
+	// maxLeaderBackoff is the longest pause between attempts to find a node that
+	// has a leader.
+	maxLeaderBackoff = 250 * time.Millisecond
 )
 
 // ClientConfig returns a configuration for [clientv3.New] under which the
@@ -26,18 +36,90 @@ const (
 // seconds. With clientv3's defaults, detecting the failure and reconnecting can
 // each take minutes. The client's own logging is turned off.
 //
-// The caller may modify the result, for example to set up TLS.
+// The client also avoids nodes that have no leader, such as a node that is cut
+// off from its peers. It offers each read, write, lease request and login to one
+// node after another, until a node with a leader accepts it or the context is
+// done. Serializable reads, and requests made with [clientv3.WithRequireLeader],
+// are unaffected.
+//
+// The caller may modify the result, for example to set up TLS, but should append
+// to DialOptions instead of replacing them.
 func ClientConfig(endpoints ...string) clientv3.Config {
 	connect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: requestTimeout}
 	connect.Backoff.MaxDelay = 2 * time.Second
+	options := []grpc.DialOption{
+		grpc.WithConnectParams(connect),
+		grpc.WithChainUnaryInterceptor(avoidLeaderless),
+	}
 
 	return clientv3.Config{
 		Endpoints:            endpoints,
 		DialTimeout:          10 * time.Second, // bounds authentication in clientv3.New
 		DialKeepAliveTime:    10 * time.Second, // gRPC's minimum
 		DialKeepAliveTimeout: 2 * time.Second,
-		DialOptions:          []grpc.DialOption{grpc.WithConnectParams(connect)},
+		DialOptions:          options,
 		Logger:               zap.NewNop(),
+	}
+}
+
+// avoidLeaderless is a [grpc.UnaryClientInterceptor] that steers requests away
+// from nodes without a leader. The client sends requests to all nodes in turn,
+// and such a node would hold each one for several seconds and then fail it.
+//
+// Streams need no interceptor: clientv3 requires a leader for lease renewals, as
+// watcher does for watches, and both reconnect if they are refused.
+func avoidLeaderless(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	// A caller that requires a leader wants to see ErrNoLeader.
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if !needsLeader(req) || md.Get(rpctypes.MetadataRequireLeaderKey) != nil {
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+
+	ctx = clientv3.WithRequireLeader(ctx)
+	var node peer.Peer
+	opts = append(slices.Clip(opts), grpc.Peer(&node))
+	for delay := time.Millisecond; ; delay = min(2*delay, maxLeaderBackoff) {
+		// Retrying cannot apply a write twice. For the writes that needsLeader
+		// lists, ErrNoLeader comes only from the server's own interceptor, which
+		// returns it instead of calling the handler. A node that loses its leader
+		// after that check reports a timeout, with the same gRPC code. That write
+		// may yet be applied, so it must not be retried.
+		err := invoke(ctx, method, req, reply, conn, opts...)
+		if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+			return err
+		}
+
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			code := status.FromContextError(ctx.Err()).Code()
+			return status.Errorf(code, "node %v has no leader", node.Addr)
+		}
+	}
+}
+
+// needsLeader reports whether req is a read, write, lease request or login that
+// a node cannot serve without a leader.
+//
+// Administrative requests are left out. Some, such as Status, must work without
+// a leader, and MemberPromote can return ErrNoLeader after it has taken effect.
+func needsLeader(req any) bool {
+	switch req := req.(type) {
+	case *etcdserverpb.RangeRequest:
+		return !req.Serializable
+	case *etcdserverpb.TxnRequest:
+		return slices.ContainsFunc(slices.Concat(req.Success, req.Failure), func(op *etcdserverpb.RequestOp) bool {
+			return !op.GetRequestRange().GetSerializable()
+		})
+	case *etcdserverpb.PutRequest,
+		*etcdserverpb.DeleteRangeRequest,
+		*etcdserverpb.LeaseGrantRequest,
+		*etcdserverpb.LeaseRevokeRequest,
+		*etcdserverpb.LeaseTimeToLiveRequest,
+		*etcdserverpb.AuthenticateRequest:
+		return true
+	default:
+		return false
 	}
 }
 

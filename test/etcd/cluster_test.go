@@ -40,11 +40,9 @@ func startCluster(t *testing.T) *cluster {
 	return c
 }
 
-// start starts the server, with its previous data if it has run before.
-func (c *cluster) start() {
-	c.t.Helper()
+func newServerConfig(dir string) *embed.Config {
 	config := embed.NewConfig()
-	config.Dir = c.dir
+	config.Dir = dir
 	config.TickMs = 10
 	config.ElectionMs = 100
 	config.UnsafeNoFsync = true
@@ -52,8 +50,13 @@ func (c *cluster) start() {
 	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	config.ListenClientUrls = []url.URL{{Scheme: "http", Host: anyPort}}
 	config.ListenPeerUrls = []url.URL{{Scheme: "http", Host: anyPort}}
+	return config
+}
 
-	server, err := embed.StartEtcd(config)
+// start starts the server, with its previous data if it has run before.
+func (c *cluster) start() {
+	c.t.Helper()
+	server, err := embed.StartEtcd(newServerConfig(c.dir))
 	if err != nil {
 		c.t.Fatal(err)
 	}
