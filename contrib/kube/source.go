@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -52,7 +54,9 @@ func KeyOf[T metav1.Object](obj T) types.NamespacedName {
 }
 
 // A Client lists and watches one resource, whose lists have type L. The clients of
-// a clientset implement it, as do the dynamic and metadata clients.
+// a clientset implement it, as do the dynamic and metadata clients. Both methods
+// must return once their context is done, or the source can neither stop nor
+// report that a request hangs.
 //
 // [Source] asks Watch to stream the list, by setting options.SendInitialEvents. A
 // client that cannot do so, such as one that merges several watches or wraps a
@@ -89,10 +93,11 @@ type Client[L runtime.Object] interface {
 //     its timeout. A connection can go silent without failing, for example
 //     behind a proxy.
 //
-// The source asks the server to stream each list, and falls back to an ordinary
-// list if the stream does not complete or client is one of client-go's fakes. An
-// ordinary list that is answered with Retry-After fails only after the client has
-// waited and retried ten times.
+// The source asks the server to stream each list, unless client is one of
+// client-go's fakes. It falls back to an ordinary list if the server rejects the
+// stream or ends it early, but fails if the server is down, throttles it, or has not
+// accepted it in time. An ordinary list that is answered with Retry-After fails only
+// after the client has waited and retried ten times.
 //
 // The Informer's Transform is applied to each streamed object as it arrives, so
 // that the whole list is never in memory untransformed. As in client-go, it is
@@ -208,25 +213,25 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 	ctx, cancel := context.WithCancel(ctx)
 	timer := time.AfterFunc(acceptTimeout, cancel)
 	w, err := start(ctx, options)
-	timedOut := !timer.Stop()
+	if timedOut := !timer.Stop(); timedOut {
+		// A watch that was accepted too late has been canceled, and has no error.
+		m.fail(fmt.Errorf("no watch after %v; the server is unreachable or throttling: %v",
+			acceptTimeout, cmp.Or(err, ctx.Err())))
+	}
 	if err != nil {
 		cancel()
-		if timedOut {
-			m.fail(fmt.Errorf("no watch after %v; the server is unreachable or throttling: %v", acceptTimeout, err))
-		} else {
-			m.watchFailed(err, listing)
-		}
+		m.watchFailed(err, listing)
 		return nil, errNoWatch
 	}
 
-	events := make(chan watch.Event)
+	in, out := w.ResultChan(), make(chan watch.Event)
 	m.relays.Go(func() {
-		defer close(events)
+		defer close(out)
 		defer cancel()
 		defer w.Stop()
-		m.relay(ctx, w.ResultChan(), events, listing, completeAt)
+		m.relay(ctx, in, out, listing, completeAt)
 	})
-	return watch.NewProxyWatcher(events), nil
+	return watch.NewProxyWatcher(out), nil
 }
 
 // relay forwards the events of a watch until it ends or fails, or ctx is done. If
@@ -262,6 +267,9 @@ func (m *monitor) relay(
 		case event.Type == watch.Error:
 			m.watchFailed(apierrors.FromObject(event.Object), listing)
 			return
+		case !hasMetadata(event.Object):
+			m.fail(fmt.Errorf("got a %T, which has no object metadata", event.Object))
+			return // the Reflector would skip it
 		case listing:
 			listing = !endsList(event)
 		default:
@@ -289,6 +297,11 @@ func (m *monitor) watchFailed(err error, listing bool) {
 // progress records evidence that the sink is up to date.
 func (m *monitor) progress() {
 	m.watchdog.Reset(progressTimeout)
+}
+
+func hasMetadata(obj runtime.Object) bool {
+	_, err := meta.Accessor(obj)
+	return err == nil
 }
 
 // endsList reports whether event is the bookmark that ends a streaming list.

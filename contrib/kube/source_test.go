@@ -136,6 +136,11 @@ func TestSourceReportsEveryChange(t *testing.T) {
 			wantErr: "ns/pods: got a *v1.Node, want a *v1.Pod",
 		},
 		{
+			name:    "object without metadata",
+			change:  func(server fakeServer) { server.Broadcaster.Action(watch.Added, new(metav1.Status)) },
+			wantErr: "ns/pods: got a *v1.Status, which has no object metadata",
+		},
+		{
 			name: "expired resource version",
 			change: func(server fakeServer) {
 				server.ModifyDropWatch(newPod("a", "node2"))
@@ -437,6 +442,39 @@ func TestSourceFallsBackToOrdinaryList(t *testing.T) {
 }
 
 // An ordinary list would need more memory, in the client and in the server.
+// A watchingServer is a fakeServer with its own Watch method.
+type watchingServer struct {
+	fakeServer
+	watch func() (watch.Interface, error)
+}
+
+func (s watchingServer) Watch(context.Context, metav1.ListOptions) (watch.Interface, error) {
+	return s.watch()
+}
+
+func TestSourceReportsClientThatMisbehaves(t *testing.T) {
+	watches := map[string]func() (watch.Interface, error){
+		"no watch after 45s": func() (watch.Interface, error) {
+			time.Sleep(50 * time.Second) // despite its context
+			return watch.NewFake(), nil
+		},
+		"nil pointer": func() (watch.Interface, error) { return nil, nil },
+	}
+	for want, watch := range watches {
+		check.Bubble(t, want, func(t *testing.T) {
+			pods := newPodInformer(watchingServer{newFakeServer(t), watch})
+			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errors.New("no report"))
+			defer cancel()
+			ctx, report := context.WithCancelCause(ctx)
+			pods.OnError = report
+
+			if err := pods.Run(ctx); !strings.Contains(err.Error(), want) {
+				t.Errorf("source error = %v, want %q", err, want)
+			}
+		})
+	}
+}
+
 func TestSourceStreamsAgainAfterOutage(t *testing.T) {
 	faults := map[string]responder{"refused": failAfter(0, syscall.ECONNREFUSED), "429": throttle("1")}
 	for name, fault := range faults {

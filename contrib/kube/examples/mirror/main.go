@@ -5,7 +5,7 @@
 //	go run . -from default -to staging
 //
 // It connects as kubectl does or, in a pod, with the pod's service account.
-// With -leader-elect, several replicas can run, and one of them works at a time.
+// With -leader-elect, several replicas can run, and only the leader works.
 package main
 
 import (
