@@ -25,9 +25,9 @@ const (
 // and when it last discarded an item.
 //
 // Without Record, queues are sampled only when the page is requested. Detecting
-// a stall then takes a minute from the first request, detecting growth takes a
-// minute of regular requests, and rates require two requests no more than a
-// minute apart.
+// a stall then takes a minute from the first request, rates require two requests
+// no more than a minute apart, and growth is judged from too few samples to be
+// reliable.
 func (p *Page) Record(ctx context.Context) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()

@@ -39,8 +39,8 @@ const (
 // The client also avoids nodes that have no leader, such as a node that is cut
 // off from its peers. It offers each read, write, lease request and login to one
 // node after another, until a node with a leader accepts it or the context is
-// done. Serializable reads, and requests made with [clientv3.WithRequireLeader],
-// are unaffected.
+// done. Serializable reads, GetStream, KeepAliveOnce and requests made with
+// [clientv3.WithRequireLeader] are unaffected.
 //
 // The caller may modify the result, for example to set up TLS, but should append
 // to DialOptions instead of replacing them.
@@ -66,8 +66,8 @@ func ClientConfig(endpoints ...string) clientv3.Config {
 // from nodes without a leader. The client sends requests to all nodes in turn,
 // and such a node would hold each one for several seconds and then fail it.
 //
-// Streams need no interceptor: clientv3 requires a leader for lease renewals, as
-// watcher does for watches, and both reconnect if they are refused.
+// This package's streams need no interceptor: clientv3 requires a leader for lease
+// renewals, as watcher does for watches, and both reconnect if they are refused.
 func avoidLeaderless(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	// A caller that requires a leader wants to see ErrNoLeader.
 	md, _ := metadata.FromOutgoingContext(ctx)
