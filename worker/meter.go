@@ -1,0 +1,131 @@
+package worker
+
+import (
+	"sync"
+	"time"
+
+	"example.com/typedqueue"
+	"example.com/typedqueue/internal/container"
+)
+
+// A Meter is a [typedqueue.Metrics] that turns the events of a plain queue into
+// [Stats], so that the same tools can monitor both kinds of queue. One Meter can
+// serve any number of exporters.
+//
+// [NewMeter] returns a Meter that is attached to a queue; the zero value waits for
+// its methods to be called. A Meter is safe for concurrent use, but its fields
+// must be set before the queue is used.
+type Meter[T comparable] struct {
+	// OnGet, if non-nil, is called when an attempt starts, with the time since
+	// the item became dirty. It is called with the plain queue locked, so it must
+	// not use the queue or panic. It may call Stats.
+	OnGet func(item T, waited time.Duration)
+
+	// OnDone, if non-nil, is called when an attempt ends, with the time that the
+	// attempt took. The rules for OnGet apply.
+	OnDone func(item T, worked time.Duration)
+
+	mu        sync.Mutex                         // guards the fields below
+	stats     Stats                              // except for the durations
+	addedAt   container.ShrinkingMap[T, instant] // of the dirty items
+	startedAt container.ShrinkingMap[T, instant] // of the attempts in flight
+}
+
+// NewMeter sets q.Metrics to a new Meter and returns it. It must be called before
+// q is first used. For a DelayingQueue or a RateLimitingQueue, pass the embedded
+// Queue:
+//
+//	var q typedqueue.RateLimitingQueue[string]
+//	meter := worker.NewMeter(&q.Queue)
+//
+// NewMeter panics if q is nil or already has Metrics.
+func NewMeter[T comparable](q *typedqueue.Queue[T]) *Meter[T] {
+	if q == nil {
+		panic("typedqueue: nil queue")
+	}
+	if q.Metrics != nil {
+		panic("typedqueue: queue already has Metrics")
+	}
+	m := new(Meter[T])
+	q.Metrics = m
+	return m
+}
+
+// Stats returns the queue's gauges and counters, in time proportional to the
+// number of attempts in flight. It sets Ready, Processing, Adds, Completed,
+// Retries, LongestProcessing and UnfinishedWork.
+//
+// They follow client-go's definitions: Ready includes the items that were added
+// during their attempt, and Retries includes every call to AddAfter. A plain queue
+// cannot tell a failure from a success, so Failing and Held are zero even if every
+// item is in backoff. Monitor the rate of Retries instead.
+func (m *Meter[T]) Stats() Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	s := m.stats
+	t := now()
+	for _, start := range m.startedAt.Map() {
+		age := start.until(t)
+		s.LongestProcessing = max(s.LongestProcessing, age)
+		s.UnfinishedWork += age
+	}
+	return s
+}
+
+// Added implements [typedqueue.Metrics].
+func (m *Meter[T]) Added(item T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.stats.Adds++
+	m.stats.Ready++
+	m.addedAt.Set(item, now())
+}
+
+// Started implements [typedqueue.Metrics].
+func (m *Meter[T]) Started(item T) {
+	waited := m.start(item)
+	if m.OnGet != nil {
+		m.OnGet(item, waited)
+	}
+}
+
+func (m *Meter[T]) start(item T) (waited time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	t := now()
+	waited = m.addedAt.Get(item).until(t)
+	m.addedAt.Delete(item)
+	m.startedAt.Set(item, t)
+	m.stats.Ready--
+	m.stats.Processing++
+	return waited
+}
+
+// Finished implements [typedqueue.Metrics].
+func (m *Meter[T]) Finished(item T) {
+	worked := m.finish(item)
+	if m.OnDone != nil {
+		m.OnDone(item, worked)
+	}
+}
+
+func (m *Meter[T]) finish(item T) (worked time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	worked = m.startedAt.Get(item).until(now())
+	m.startedAt.Delete(item)
+	m.stats.Processing--
+	m.stats.Completed++
+	return worked
+}
+
+// Retried implements [typedqueue.Metrics].
+func (m *Meter[T]) Retried(T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stats.Retries++
+}
