@@ -1,0 +1,479 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/typedqueue/internal/check"
+)
+
+func Example() {
+	main()
+	// Unordered output:
+	// Ann is the only user.
+	//   server: GET /users
+	//   server: GET /users?after=1
+	//   mirror: put ann in team red
+	// Bob joins.
+	//   mirror: put bob in team red
+	// The watch breaks, and Eve joins before it is resumed.
+	//   server: GET /users?after=2
+	//   mirror: put eve in team blue
+	// The watch breaks, Bob leaves, and the server discards that event.
+	//   server: GET /users?after=3
+	//   server: GET /users
+	//   server: GET /users?after=4
+	//   mirror: delete bob
+	// Ann changes teams, and the mirror fails once.
+	//   mirror: put ann in team blue
+}
+
+// The two kinds of request. A watch is followed by its revision.
+const (
+	list  = "/users"
+	watch = "/users?after="
+)
+
+func TestBrokenWatchIsResumedWithoutList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+		f.server.put(user{Name: "bob", Team: "red"})
+		synctest.Wait()
+
+		f.server.breakWatches()
+		f.server.delete("ann")
+		check.Advance(minPause)
+
+		check.Equal(t, "requests", f.requests.all(), []string{list, watch + "1", watch + "2"})
+		check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "put bob red", "delete ann"})
+	})
+}
+
+func TestExpiredRevisionCausesOneList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+
+		f.server.breakWatches()
+		f.server.put(user{Name: "bob", Team: "red"})
+		f.server.compact()
+		check.Advance(30 * time.Second)
+
+		check.Equal(t, "requests", f.requests.all(), []string{list, watch + "1", watch + "1", list, watch + "2"})
+		check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "put bob red"})
+	})
+}
+
+func TestDeletionThatWatchMissedReachesMirror(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+
+		f.server.breakWatches()
+		f.server.delete("ann")
+		f.server.compact()
+		check.Advance(30 * time.Second)
+
+		check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "delete ann"})
+	})
+}
+
+func TestOutageIsLoggedAndCostsFewRequests(t *testing.T) {
+	outages := map[string]http.HandlerFunc{
+		"error status":      unavailable,
+		"no response":       hang,
+		"empty response":    respond(""),
+		"truncated event":   respond(`{"Revision": 2, "Type": "delete", "User": {"Name": "ann"`),
+		"not an event":      respond(`{"Error": "overloaded"}`),
+		"connection is cut": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+	}
+	for name, outage := range outages {
+		check.Bubble(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			f.start()
+
+			f.outage.Store(&outage)
+			f.server.breakWatches()
+			f.server.put(user{Name: "bob", Team: "red"})
+			check.Advance(10 * time.Minute)
+			check.Between(t, "failures logged", f.logged("watch failed"), 5, 50)
+
+			f.outage.Store(nil)
+			check.Advance(watchTimeout + maxPause)
+			check.Equal(t, "lists", f.requests.count(list), 1)
+			check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "put bob red"})
+		})
+	}
+}
+
+func TestHealthyWatchIsRenewedPromptlyAndQuietly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+		check.Advance(time.Hour)
+
+		// Even if it came during a pause, a change takes no longer than this.
+		for range 100 {
+			before := len(f.writes.all())
+			f.server.put(user{Name: "ann", Team: time.Now().String()})
+			check.Advance(minPause)
+			check.Equal(t, "writes", len(f.writes.all()), before+1)
+			check.Advance(4 * time.Second)
+		}
+		check.Equal(t, "log", f.log.Lines(), nil)
+	})
+}
+
+func TestClientsDoNotResumeTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients = 50
+		f := newFixture(t)
+		for range clients {
+			f.start()
+		}
+
+		f.server.breakWatches()
+		check.Advance(minPause * 3 / 4)
+		resumed := f.requests.count(watch+"1") - clients
+		check.Between(t, "clients that have resumed", resumed, 1, clients-1)
+	})
+}
+
+func TestSilentConnectionIsReplaced(t *testing.T) {
+	for _, protocol := range []string{"HTTP/1", "HTTP/2"} {
+		check.Bubble(t, protocol, func(t *testing.T) {
+			f := newFixture(t)
+			f.protocols.SetUnencryptedHTTP2(protocol == "HTTP/2")
+			f.protocols.SetHTTP1(protocol == "HTTP/1")
+			f.start()
+
+			f.network.silence()
+			f.server.delete("ann")
+			check.Advance(maxPause)
+			check.Equal(t, "writes while silent", f.writes.all(), []string{"put ann red"})
+
+			check.Advance(watchTimeout)
+			check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "delete ann"})
+			check.Equal(t, "lists", f.requests.count(list), 1)
+		})
+	}
+}
+
+func TestBadListDeletesNothing(t *testing.T) {
+	badLists := map[string]http.HandlerFunc{
+		"error status": unavailable,
+		"no response":  hang,
+		"empty":        respond(""),
+		"truncated":    respond(`{"Revision": 1, "Users": [{"Name": "bob", "Team": "red"}`),
+		"not a list":   respond(`{"Error": "overloaded"}`),
+	}
+	for name, badList := range badLists {
+		check.Bubble(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			f.start()
+
+			outage := http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				if req.URL.String() == list {
+					badList(w, req)
+				} else {
+					w.WriteHeader(http.StatusGone)
+				}
+			})
+			f.outage.Store(&outage)
+			f.server.breakWatches()
+			check.Advance(10 * time.Minute)
+
+			check.Between(t, "failures logged", f.logged("list: "), 3, 20)
+			check.Equal(t, "writes", f.writes.all(), []string{"put ann red"})
+		})
+	}
+}
+
+func TestFailedWriteIsRetriedWithBackoff(t *testing.T) {
+	failures := map[string]func() error{
+		"error": func() error { return errors.New("busy") },
+		"panic": func() error { panic("busy") },
+	}
+	for name, fail := range failures {
+		check.Bubble(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			var attempts recorder[time.Time]
+			f.onWrite = func(context.Context) error {
+				attempts.add(time.Now())
+				if n := len(attempts.all()); n == 4 || n == 6 {
+					return nil
+				}
+				return fail()
+			}
+			f.start()
+			check.Advance(time.Minute)
+			f.server.put(user{Name: "ann", Team: "blue"})
+			check.Advance(time.Minute)
+
+			at := attempts.all()
+			if len(at) != 6 {
+				t.Fatalf("got %d attempts, want 6", len(at))
+			}
+			check.Between(t, "first backoff", at[1].Sub(at[0]), time.Second/2, time.Second)
+			check.Between(t, "second backoff", at[2].Sub(at[1]), time.Second, 2*time.Second)
+			check.Between(t, "third backoff", at[3].Sub(at[2]), 2*time.Second, 4*time.Second)
+			check.Between(t, "backoff after a success", at[5].Sub(at[4]), time.Second/2, time.Second)
+			check.Equal(t, "failures logged", f.logged("busy"), 4)
+			check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "put ann blue"})
+		})
+	}
+}
+
+func TestHangingWriteIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.onWrite = func(ctx context.Context) error {
+			if check.Elapsed() == 0 {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}
+		f.start()
+
+		check.Advance(reconcileTimeout + time.Second)
+		check.Equal(t, "writes", f.writes.all(), []string{"put ann red"})
+	})
+}
+
+func TestShutdownIsImmediate(t *testing.T) {
+	tests := map[string]func(*fixture){
+		"while watching": func(f *fixture) {
+			f.start()
+		},
+		"before the first sync": func(f *fixture) {
+			f.outage.Store(new(http.HandlerFunc(hang)))
+			f.start()
+		},
+		"during an outage": func(f *fixture) {
+			f.start()
+			f.outage.Store(new(http.HandlerFunc(unavailable)))
+			f.server.breakWatches()
+			check.Advance(time.Minute)
+		},
+		"during a backoff": func(f *fixture) {
+			f.onWrite = func(context.Context) error { return errors.New("busy") }
+			f.start()
+		},
+	}
+	for name, prepare := range tests {
+		check.Bubble(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			prepare(f)
+
+			start, logged := time.Now(), f.log.Lines()
+			f.stop()
+			check.Equal(t, "time to stop", time.Since(start), 0)
+			check.Equal(t, "log", f.log.Lines(), logged)
+		})
+	}
+}
+
+func TestShutdownWaitsOnlyForAttemptsInProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		for _, name := range strings.Fields("bob cat dan eve fay gus") {
+			f.server.put(user{Name: name})
+		}
+		var finished atomic.Int64
+		f.onWrite = func(ctx context.Context) error {
+			<-ctx.Done()
+			time.Sleep(time.Second) // to clean up
+			finished.Add(1)
+			return ctx.Err()
+		}
+		f.start()
+
+		f.stop()
+		check.Equal(t, "time to stop", check.Elapsed(), time.Second)
+		check.Equal(t, "attempts", finished.Load(), workers)
+		check.Equal(t, "log", f.log.Lines(), nil)
+	})
+}
+
+func unavailable(w http.ResponseWriter, _ *http.Request) {
+	w.WriteHeader(http.StatusServiceUnavailable)
+}
+
+func hang(_ http.ResponseWriter, req *http.Request) {
+	<-req.Context().Done()
+}
+
+func respond(body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }
+}
+
+// A fixture runs the program against a server in memory that starts with one
+// user, ann. It is also the program's mirror.
+type fixture struct {
+	server  *server
+	network *network
+	outage  atomic.Pointer[http.HandlerFunc] // if non-nil, answers instead of server
+
+	// These may be set before start.
+	protocols http.Protocols              // of the client
+	onWrite   func(context.Context) error // decides the result of each write
+
+	requests recorder[string]
+	writes   recorder[string] // those that succeeded
+	log      check.LogRecorder
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{server: newServer(), network: newNetwork()}
+	f.server.put(user{Name: "ann", Team: "red"})
+	f.protocols.SetHTTP1(true)
+	f.onWrite = func(context.Context) error { return nil }
+	f.ctx, f.cancel = context.WithCancel(t.Context())
+
+	srv := &http.Server{Handler: f, Protocols: new(http.Protocols)}
+	srv.Protocols.SetHTTP1(true)
+	srv.Protocols.SetUnencryptedHTTP2(true)
+	go srv.Serve(f.network)
+
+	output := log.Writer()
+	log.SetOutput(&f.log) // where slog writes by default
+	t.Cleanup(func() {
+		f.stop()
+		srv.Close()
+		log.SetOutput(output)
+	})
+	return f
+}
+
+// start starts a copy of the program, and waits until it is idle.
+func (f *fixture) start() {
+	client := &http.Client{Transport: &http.Transport{DialContext: f.network.dial, Protocols: &f.protocols}}
+	f.running.Go(func() { run(f.ctx, source{client: client, url: "http://server/users"}, f) })
+	synctest.Wait()
+}
+
+// stop simulates a signal, and waits until the program has ended.
+func (f *fixture) stop() {
+	f.cancel()
+	f.running.Wait()
+}
+
+// logged returns the number of log messages that contain text.
+func (f *fixture) logged(text string) int {
+	lines := slices.DeleteFunc(f.log.Lines(), func(line string) bool { return !strings.Contains(line, text) })
+	return len(lines)
+}
+
+func (f *fixture) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	f.requests.add(req.URL.String())
+	if outage := f.outage.Load(); outage != nil {
+		outage.ServeHTTP(w, req)
+	} else {
+		f.server.ServeHTTP(w, req)
+	}
+}
+
+func (f *fixture) Put(ctx context.Context, u user) error {
+	return f.write(ctx, "put "+u.Name+" "+u.Team)
+}
+
+func (f *fixture) Delete(ctx context.Context, name string) error {
+	return f.write(ctx, "delete "+name)
+}
+
+func (f *fixture) write(ctx context.Context, what string) error {
+	if err := f.onWrite(ctx); err != nil {
+		return err
+	}
+	f.writes.add(what)
+	return nil
+}
+
+// A recorder collects values from any goroutine.
+type recorder[T comparable] struct {
+	mu     sync.Mutex
+	values []T
+}
+
+func (r *recorder[T]) add(v T) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.values = append(r.values, v)
+}
+
+func (r *recorder[T]) all() []T {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.values)
+}
+
+func (r *recorder[T]) count(v T) int {
+	return len(slices.DeleteFunc(r.all(), func(other T) bool { return other != v }))
+}
+
+// A network is a net.Listener whose connections are in memory, so that they work
+// in a synctest bubble.
+type network struct {
+	incoming chan net.Conn
+	close    func()
+	conns    recorder[*lossyConn] // the server's ends
+}
+
+func newNetwork() *network {
+	incoming := make(chan net.Conn)
+	return &network{incoming: incoming, close: sync.OnceFunc(func() { close(incoming) })}
+}
+
+func (n *network) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	conn := &lossyConn{Conn: server}
+	n.conns.add(conn)
+	n.incoming <- conn
+	return client, nil
+}
+
+// silence makes the open connections lose all that the server sends.
+func (n *network) silence() {
+	for _, conn := range n.conns.all() {
+		conn.silent.Store(true)
+	}
+}
+
+func (n *network) Accept() (net.Conn, error) {
+	conn, ok := <-n.incoming
+	if !ok {
+		return nil, net.ErrClosed
+	}
+	return conn, nil
+}
+
+func (n *network) Close() error   { n.close(); return nil }
+func (n *network) Addr() net.Addr { return &net.TCPAddr{} }
+
+type lossyConn struct {
+	net.Conn
+	silent atomic.Bool
+}
+
+func (c *lossyConn) Write(p []byte) (int, error) {
+	if c.silent.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
