@@ -3,7 +3,6 @@ package etcd_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -34,19 +33,20 @@ func decode(value []byte) (string, error) {
 type mirror struct {
 	store *typedqueue.Store[string, object]
 	lists atomic.Int64
+	log   logRecorder
 }
 
 // startMirror starts a mirror, which fails the test if an object ever goes back
 // to an older revision.
 func startMirror(t *testing.T, client *clientv3.Client) *mirror {
-	m := new(mirror)
+	m := &mirror{log: logRecorder{t: t}}
 	source := etcd.Source(client, prefixes.Objects, decode)
 	counted := func(ctx context.Context, sink informer.Sink[object]) error {
 		return source(ctx, countingSink{Sink: sink, lists: &m.lists})
 	}
 
 	inf := informer.New(etcd.KeyOf[string], counted)
-	inf.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	inf.Logger = m.log.logger()
 	inf.AddHandler(informer.Handler[string, object]{
 		OnUpdate: func(key string, old, new object) {
 			if new.Revision < old.Revision {
@@ -123,6 +123,44 @@ func TestSourceRecoversFromSilentConnection(t *testing.T) {
 	m.waitInSync(c)
 	if got := m.lists.Load(); got != 1 {
 		t.Errorf("lists = %d, want 1", got)
+	}
+}
+
+// The outages share one test because each takes most of a minute to report.
+func TestSourceReportsOnlyLastingOutages(t *testing.T) {
+	t.Parallel()
+	nodes := startNodes(t)
+	c := &cluster{t: t, client: dial(t, nodes[1].addr())}
+	c.putObjects(1, "listed")
+
+	network := newProxy(t)
+	network.connect(nodes[1].addr())
+	unreachable := startMirror(t, dial(t, network.addr()))
+	leaderless := startMirror(t, dial(t, nodes[0].addr()))
+	healthy := startMirror(t, c.client)
+	mirrors := []*mirror{unreachable, leaderless, healthy}
+	for _, m := range mirrors {
+		m.waitInSync(c)
+	}
+
+	// Every node goes through an election, in which nodes[0] takes no part.
+	network.disconnect()
+	nodes[0].isolate()
+	nodes[1].isolate()
+	nodes[1].connect()
+
+	unreachable.log.waitFor("no response from " + network.addr())
+	leaderless.log.waitFor("node " + nodes[0].addr() + " has no leader")
+
+	c.putObjects(1, "missed")
+	network.connect(nodes[1].addr())
+	nodes[0].connect()
+	for _, m := range mirrors {
+		m.waitInSync(c)
+	}
+	healthy.log.checkNoWarnings()
+	if got := healthy.lists.Load(); got != 1 {
+		t.Errorf("lists after an election = %d, want 1", got)
 	}
 }
 
