@@ -1,6 +1,7 @@
 package prometheus_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -26,12 +27,30 @@ func TestReadmeProgramBuildsInNewModule(t *testing.T) {
 	if err := os.Mkdir(module, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	writeFile(t, module, "main.go", codeBlocks(t, "README.md", "go")[0])
+	code := codeBlocks(t, "README.md", "go")
+	writeFile(t, module, "main.go", code[0])
+	writeFile(t, module, "plain.go", fmt.Sprintf(plainQueueFile, code[2]))
 
 	// The program listens on a fixed port and never exits, so only build it.
 	setup := "go mod init orders\n" + codeBlocks(t, "README.md", "sh")[0]
 	run(t, module, sh, "-ec", setup+"go build .")
 }
+
+// plainQueueFile is the source file around the README's code for a plain queue.
+const plainQueueFile = `package main
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"example.com/typedqueue"
+	queueprom "example.com/typedqueue/contrib/prometheus"
+	"example.com/typedqueue/worker"
+)
+
+func exportPlainQueue() {
+	%s
+}
+`
 
 func TestReadmeListsEveryMetric(t *testing.T) {
 	registry := prometheus.NewRegistry()
