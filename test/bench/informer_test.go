@@ -61,7 +61,8 @@ func BenchmarkInformerMemory(b *testing.B) {
 	objs := makeObjects(benchItems, "1")
 	compare(b, informers, func(b *testing.B, run runInformerFunc) {
 		measureMemory(b, len(objs), func() (release func()) {
-			_, stop := syncInformer(run, objs, func(*object) {})
+			update, stop := syncInformer(run, objs, func(*object) {})
+			update(objs[:1]) // by then, the informer has finished with its list
 			return stop
 		})
 	})
