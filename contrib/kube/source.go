@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
 	"strings"
 	"sync"
@@ -24,10 +25,17 @@ import (
 )
 
 const (
-	// acceptTimeout is how long the server may take to accept a watch. The REST
-	// client would silently retry the request for several minutes. Its dial
-	// timeout of 30 seconds comes first, so that the error can name that cause.
-	acceptTimeout = 45 * time.Second
+	// outageTimeout is how long a source tries to get a watch that works. The REST
+	// client's dial timeout of 30 seconds comes first, so that the error can name
+	// that cause. The jitter keeps informers from relisting all at once.
+	outageTimeout = 35 * time.Second
+	outageJitter  = 15 * time.Second
+
+	// retryDelay is the wait after a watch is refused or throttled. It must be at
+	// least minWatchDuration, or the Reflector would not resume. The Reflector's
+	// own backoff is of no use: after a few brief outages, it exceeds outageTimeout.
+	retryDelay  = time.Second
+	retryJitter = 3 * time.Second
 
 	// progressTimeout is how long a source may go without progress. It exceeds the
 	// longest timeout that a Reflector sets on a watch, which is ten minutes.
@@ -42,7 +50,7 @@ var (
 	errNoProgress = fmt.Errorf("no list, event or completed watch for %v", progressTimeout)
 	errShortWatch = errors.New("the connection was closed at the start of a watch")
 
-	// errNoWatch is all that a Reflector learns of a failed request for a watch.
+	// errNoWatch is the only error that a Reflector gets from a request for a watch.
 	// It does not retry this error, and falls back to List if it was streaming.
 	errNoWatch = errors.New("no watch")
 )
@@ -81,17 +89,18 @@ type Client[L runtime.Object] interface {
 //	source := kube.Source[*corev1.Pod]("shop/pods", client, metav1.ListOptions{})
 //	pods := informer.New(kube.KeyOf, source)
 //
-// The source runs a [cache.Reflector], which resumes a watch that ends without an
-// error. After an error, such as a refused connection or an expired resource
-// version, the source fails: the Informer reports the cause, and relists after a
-// backoff. The source also fails if:
+// The source runs a [cache.Reflector], and resumes a watch wherever client-go
+// does: when it ends, loses its connection, or is refused or throttled. A brief
+// outage therefore costs no list, and is not reported. After any other error, such
+// as an expired resource version, the source fails: the Informer reports the cause,
+// and relists after a backoff. The source also fails if:
 //
-//   - It receives an object that is not a T.
-//   - The server has not accepted a watch after 45 seconds, because it is
-//     unreachable or keeps answering with Retry-After.
+//   - It has had no working watch for 35 to 60 seconds, chosen at random. A watch
+//     works if it delivers an event or stays open for a second.
 //   - Fifteen minutes pass without a list, an event, or a watch that lasts until
 //     its timeout. A connection can go silent without failing, for example
 //     behind a proxy.
+//   - It receives an object that is not a T.
 //
 // The source asks the server to stream each list, unless client is one of
 // client-go's fakes. It falls back to an ordinary list if the server rejects the
@@ -184,12 +193,24 @@ func isFake(client any) bool {
 
 // A monitor supervises the watches of one call to a source. A Reflector would
 // retry some of their errors forever and discard the others, so the monitor keeps
-// all of them from the Reflector, and ends the call instead.
+// all of them from the Reflector. It either ends the watch without an error, which
+// makes the Reflector resume it, or ends the call.
 type monitor struct {
 	fail      context.CancelCauseFunc // ends the call with an error
 	watchdog  *time.Timer             // calls fail unless there is progress
 	mayStream bool                    // the client can stream, and has not been asked to yet
 	relays    sync.WaitGroup
+
+	// outage needs no lock, because the Reflector asks for the next watch only
+	// after the relay of the previous one has closed its channel.
+	outage outage
+}
+
+// An outage lasts from a request for a watch until some watch works. The zero
+// value means that there is none.
+type outage struct {
+	deadline time.Time // when the source gives up
+	lastErr  error     // the latest error that was retried, if any
 }
 
 // A watchFunc is the Watch method of a Client.
@@ -205,23 +226,38 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 		m.mayStream = false // the Reflector would repeat an incomplete stream forever
 	}
 
+	if m.outage.deadline.IsZero() {
+		m.outage.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
+	}
+	remaining := time.Until(m.outage.deadline)
+	if remaining <= 0 {
+		m.giveUp(errShortWatch) // the only failure that leaves no lastErr
+		return nil, errNoWatch
+	}
+
 	// The server's clock may be a little faster than ours.
 	timeout := time.Duration(*options.TimeoutSeconds) * time.Second
 	completeAt := time.Now().Add(timeout - time.Second)
 
-	// A deadline on ctx would also end the watch after it has been accepted.
+	// The REST client can retry a request silently for minutes. A deadline on ctx
+	// would stop that, but would also end the watch after it has been accepted.
 	ctx, cancel := context.WithCancel(ctx)
-	timer := time.AfterFunc(acceptTimeout, cancel)
+	timer := time.AfterFunc(remaining, cancel)
 	w, err := start(ctx, options)
 	if timedOut := !timer.Stop(); timedOut {
 		// A watch that was accepted too late has been canceled, and has no error.
-		m.fail(fmt.Errorf("no watch after %v; the server is unreachable or throttling: %v",
-			acceptTimeout, cmp.Or(err, ctx.Err())))
+		m.giveUp(fmt.Errorf("the server is unreachable or throttling: %v", cmp.Or(err, ctx.Err())))
+	}
+	if listing {
+		m.outage = outage{} // the time that a list takes does not count
 	}
 	if err != nil {
-		cancel()
-		m.watchFailed(err, listing)
-		return nil, errNoWatch
+		defer cancel()
+		m.watchFailed(ctx, err, listing)
+		if listing {
+			return nil, errNoWatch
+		}
+		return watch.NewEmptyWatch(), nil
 	}
 
 	in, out := w.ResultChan(), make(chan watch.Event)
@@ -251,21 +287,22 @@ func (m *monitor) relay(
 			return
 		}
 
+		if worked := !empty || time.Since(accepted) >= minWatchDuration; worked {
+			m.outage = outage{}
+		}
+
 		switch {
 		case !ok && listing:
 			return // the Reflector falls back to List
-		case !ok && empty && time.Since(accepted) < minWatchDuration:
-			// When the REST client gives up on connections that keep breaking, it
-			// returns a closed watch and no error. The relist reports the cause.
-			m.fail(errShortWatch)
-			return
 		case !ok:
 			if time.Now().After(completeAt) {
 				m.progress()
 			}
-			return // the Reflector resumes the watch
+			// The Reflector resumes the watch, unless it was empty and ended within
+			// a second of the request.
+			return
 		case event.Type == watch.Error:
-			m.watchFailed(apierrors.FromObject(event.Object), listing)
+			m.watchFailed(ctx, apierrors.FromObject(event.Object), listing)
 			return
 		case !hasMetadata(event.Object):
 			m.fail(fmt.Errorf("got a %T, which has no object metadata", event.Object))
@@ -285,13 +322,31 @@ func (m *monitor) relay(
 	}
 }
 
-// watchFailed ends the call with err, unless the watch was streaming a list and an
-// ordinary list may do better. That would not help if the server is down, and
-// would only add to its load if it is throttling.
-func (m *monitor) watchFailed(err error, listing bool) {
-	if !listing || utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err) {
+// watchFailed either ends the call with err, or returns when the Reflector may go
+// on: with an ordinary list if the watch was streaming one, or else with a watch.
+func (m *monitor) watchFailed(ctx context.Context, err error, listing bool) {
+	// These are the errors that a Reflector retries.
+	unavailable := utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err)
+
+	switch {
+	case unavailable && !listing:
+		m.outage.lastErr = err
+		select {
+		case <-time.After(retryDelay + rand.N(retryJitter)):
+		case <-ctx.Done():
+		}
+	case listing && !unavailable:
+		// An ordinary list may do better. It would not help if the server is down,
+		// and would only add to its load if it is throttling.
+	default:
 		m.fail(fmt.Errorf("failed to watch: %w", err))
 	}
+}
+
+// giveUp ends the call because the outage has reached its deadline. It reports
+// the latest error that was retried, or cause if there is none.
+func (m *monitor) giveUp(cause error) {
+	m.fail(fmt.Errorf("no working watch for over %v: %w", outageTimeout, cmp.Or(m.outage.lastErr, cause)))
 }
 
 // progress records evidence that the sink is up to date.

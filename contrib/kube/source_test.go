@@ -24,6 +24,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
@@ -33,6 +34,7 @@ import (
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/client-go/tools/cache"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/contrib/kube"
@@ -317,12 +319,9 @@ func throttle(retryAfter string) responder {
 
 // failAfter fails with a network error after d.
 func failAfter(d time.Duration, cause error) responder {
-	return func(req *http.Request) (*http.Response, error) {
-		if err := sleep(req.Context(), d); err != nil {
-			return nil, err
-		}
+	return delay(d, func(*http.Request) (*http.Response, error) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: cause}
-	}
+	})
 }
 
 // onlyWatches passes the watches to r, and answers ordinary lists.
@@ -335,9 +334,45 @@ func onlyWatches(r responder) responder {
 	}
 }
 
+// alternate passes successive requests to each of rs in turn.
+func alternate(rs ...responder) responder {
+	var requests atomic.Int64
+	return func(req *http.Request) (*http.Response, error) {
+		return rs[int(requests.Add(1)-1)%len(rs)](req)
+	}
+}
+
+// delay passes a request to r after d.
+func delay(d time.Duration, r responder) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		if err := sleep(req.Context(), d); err != nil {
+			return nil, err
+		}
+		return r(req)
+	}
+}
+
+// failsAfterSync streams a list, ends that watch after a minute, and passes all
+// later requests to fault.
+func failsAfterSync(fault responder) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		if check.Elapsed() < time.Minute {
+			return respond(http.StatusOK, addedEvent+endOfList, time.Minute)(req)
+		}
+		return fault(req)
+	}
+}
+
+// Faults that several tests use.
+var (
+	refused        = failAfter(0, syscall.ECONNREFUSED)
+	reset          = failAfter(0, syscall.ECONNRESET)
+	throttledEvent = respond(200, errorEvent(429, "slow down"), 0)
+)
+
 func sleep(ctx context.Context, d time.Duration) error {
 	if d == 0 {
-		return nil
+		return ctx.Err()
 	}
 	select {
 	case <-time.After(d):
@@ -354,15 +389,15 @@ func TestSourceReportsWhyItIsNotCurrent(t *testing.T) {
 		want   string
 		within time.Duration
 	}{
-		{"refused", failAfter(0, syscall.ECONNREFUSED), "connection refused", time.Second},
-		{"reset", failAfter(0, syscall.ECONNRESET), "connection reset", time.Minute},
+		{"refused", refused, "connection refused", time.Minute},
+		{"reset", reset, "connection reset", time.Minute},
 		{"dial timeout", failAfter(30*time.Second, os.ErrDeadlineExceeded), "i/o timeout", time.Minute},
-		{"no response", failAfter(time.Hour, errFailed), "no watch after 45s", time.Minute},
+		{"no response", failAfter(time.Hour, errFailed), "unreachable", time.Minute},
 		{"429", throttle("1"), "too many requests", time.Minute},
 		{"429 with a long delay", throttle("32"), "throttling", time.Minute},
 		{"403", onlyWatches(respond(403, status(403, "forbidden"), 0)), "forbidden", time.Second},
 		{"410 event", onlyWatches(respond(200, errorEvent(410, "too old"), 0)), "too old", time.Second},
-		{"429 event", onlyWatches(respond(200, errorEvent(429, "slow down"), 0)), "slow down", time.Second},
+		{"429 event", onlyWatches(throttledEvent), "slow down", time.Minute},
 		{"500 event", onlyWatches(respond(200, errorEvent(500, "no quorum"), 0)), "no quorum", time.Second},
 		{"garbage", onlyWatches(respond(200, "<html>", 0)), "unable to decode", time.Second},
 		{"watches that end at once", onlyWatches(respond(200, "", 0)), "start of a watch", time.Second},
@@ -400,17 +435,203 @@ func TestSourceReportsWhyItIsNotCurrent(t *testing.T) {
 	}
 }
 
-func TestSourceStopsAtOnceDuringOutage(t *testing.T) {
-	faults := map[string]responder{"refused": failAfter(0, syscall.ECONNREFUSED), "429": throttle("1")}
+func TestSourceReportsRefusedListAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		err := newPodSource(refused.pods())(t.Context(), typedqueue.NewStore(kube.KeyOf[*corev1.Pod]))
+
+		check.ErrorIs(t, "source error", err, syscall.ECONNREFUSED)
+		check.Equal(t, "time of the error", check.Elapsed(), 0)
+	})
+}
+
+func TestSourceFailsWithinAMinuteIfNoWatchWorks(t *testing.T) {
+	closedLate := delay(2*time.Second, respond(200, "", 0))
+	faults := map[string]responder{
+		"accepted late and closed at once": closedLate,
+		"accepted and throttled at once":   throttledEvent,
+		"refused or throttled":             alternate(refused, throttledEvent),
+		"a different fault each time":      alternate(refused, closedLate, reset, throttledEvent, throttle("1")),
+	}
 	for name, fault := range faults {
 		check.Bubble(t, name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-			defer cancel()
+			source := newPodSource(failsAfterSync(fault).pods())
 
-			newPodInformer(fault.pods()).Run(ctx)
+			err := source(t.Context(), typedqueue.NewStore(kube.KeyOf[*corev1.Pod]))
 
-			check.Equal(t, "time when Run returned", check.Elapsed(), time.Hour)
+			if want := "no working watch"; !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("source error = %v, want %q", err, want)
+			}
+			check.Between(t, "length of the outage", check.Elapsed()-time.Minute, 35*time.Second, time.Minute)
 		})
+	}
+}
+
+// runClientGoReflector keeps store current as client-go's informers do.
+func runClientGoReflector(ctx context.Context, client corev1client.PodInterface, store cache.Store) {
+	lw := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (apiruntime.Object, error) {
+			return client.List(ctx, options)
+		},
+		WatchFuncWithContext: client.Watch,
+	}
+	cache.NewReflector(lw, new(corev1.Pod), store, 0).RunWithContext(ctx)
+}
+
+// An unreliableServer has an outage at the start of each minute but the first,
+// which ends all watches. After the last outage, it adds a pod.
+type unreliableServer struct {
+	fault   responder
+	length  time.Duration // of each outage
+	outages int
+	lists   atomic.Int64 // served outside the outages
+}
+
+func (s *unreliableServer) respond(req *http.Request) (*http.Response, error) {
+	now := check.Elapsed()
+	lastOutage := time.Duration(s.outages) * time.Minute
+	outageStart := min(now.Truncate(time.Minute), lastOutage)
+	if outageStart > 0 && now < outageStart+s.length {
+		return s.fault(req)
+	}
+
+	var body string
+	switch query := req.URL.Query(); {
+	case !query.Has("watch"):
+		s.lists.Add(1)
+		return respond(http.StatusOK, podList, 0)(req)
+	case query.Has("sendInitialEvents"):
+		s.lists.Add(1)
+		body = addedEvent + endOfList
+	}
+
+	if outageStart < lastOutage {
+		// A watch of less than a second would make a Reflector relist.
+		return respond(http.StatusOK, body, max(outageStart+time.Minute-now, time.Second))(req)
+	}
+	body += strings.Replace(addedEvent, `"name": "a"`, `"name": "b"`, 1)
+	return respond(http.StatusOK, body, 5*time.Minute)(req)
+}
+
+func TestSourceRelistsComparedWithClientGo(t *testing.T) {
+	const brief, long = 2 * time.Second, 30 * time.Second
+	throttled := respond(429, status(429, "too many requests"), 0)
+	tests := []struct {
+		name           string
+		fault          responder
+		length         time.Duration
+		outages        int
+		clientGo, ours int64 // relists
+	}{
+		{"refused briefly", refused, brief, 1, 0, 0},
+		{"refused for 30s", refused, long, 1, 0, 0},
+		{"refused every minute", refused, 10 * time.Second, 10, 0, 0},
+		{"429", throttled, long, 1, 0, 0},
+		{"429 with Retry-After", throttle("1"), long, 1, 0, 0},
+		{"429 event", throttledEvent, long, 1, 0, 0},
+		{"429 event after another", respond(200, addedEvent+errorEvent(429, "slow down"), 0), long, 1, 0, 0},
+		{"reset", reset, long, 1, 0, 0},
+		{"EOF", func(*http.Request) (*http.Response, error) { return nil, io.EOF }, long, 1, 0, 0},
+		{"dial timeout", failAfter(30*time.Second, os.ErrDeadlineExceeded), brief, 1, 0, 0},
+		{"accepted late and closed at once", delay(brief, respond(200, "", 0)), long, 1, 0, 0},
+		{"cut off within an event", respond(200, addedEvent[:20], brief), long, 1, 0, 0},
+		{"a different fault each time", alternate(refused, reset, throttledEvent), long, 1, 0, 0},
+
+		{"closed at once", respond(200, "", 0), brief, 1, 1, 1},
+		{"no route", failAfter(0, syscall.EHOSTUNREACH), brief, 1, 1, 1},
+		{"503", respond(503, status(503, "unavailable"), 0), brief, 1, 1, 1},
+		{"500 event", respond(200, errorEvent(500, "no quorum"), 0), brief, 1, 1, 1},
+		// This ends before the relist, which client-go would repeat without a delay.
+		{"410 event", respond(200, errorEvent(410, "too old"), 0), time.Millisecond, 1, 1, 1},
+
+		// DIFFERENCES.md describes these.
+		{"refused for a minute", refused, time.Minute, 1, 0, 1},
+		{"429 for a minute", throttled, time.Minute, 1, 0, 1},
+		{"reset for a minute", reset, time.Minute, 1, 0, 1},
+		{"a Retry-After of a minute", throttle("60"), brief, 1, 0, 1},
+		{"silence", respond(200, "", 20*time.Minute), brief, 1, 0, 1},
+		{"wrong type", respond(200, strings.Replace(addedEvent, "Pod", "Node", 1), brief), time.Second, 1, 0, 1},
+	}
+	for _, tt := range tests {
+		check.Bubble(t, tt.name, func(t *testing.T) {
+			theirs := &unreliableServer{fault: tt.fault, length: tt.length, outages: tt.outages}
+			store := cache.NewStore(cache.MetaNamespaceKeyFunc)
+			go runClientGoReflector(t.Context(), responder(theirs.respond).pods(), store)
+
+			ours := &unreliableServer{fault: tt.fault, length: tt.length, outages: tt.outages}
+			pods := newPodInformer(responder(ours.respond).pods())
+			recorder := recordPods(pods)
+			go pods.Run(t.Context())
+
+			check.Advance(30 * time.Minute)
+
+			check.Equal(t, "client-go's relists", theirs.lists.Load()-1, tt.clientGo)
+			check.Equal(t, "client-go's objects", len(store.List()), 2)
+			check.Equal(t, "our relists", ours.lists.Load()-1, tt.ours)
+			check.Equal(t, "our objects", pods.Store().Len(), 2)
+			if _, err := recorder.take(); (err != nil) != (tt.ours > 0) {
+				t.Errorf("source error = %v, want one if and only if it relists", err)
+			}
+		})
+	}
+}
+
+func TestSourcesDoNotRetryOrFailInStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sources = 100
+		firstRetries := make([]time.Duration, sources)
+		failures := make([]time.Duration, sources)
+		var wg sync.WaitGroup
+		for i := range sources {
+			server := failsAfterSync(func(req *http.Request) (*http.Response, error) {
+				if firstRetries[i] <= time.Minute {
+					firstRetries[i] = check.Elapsed()
+				}
+				return refused(req)
+			})
+			wg.Go(func() {
+				err := newPodSource(server.pods())(t.Context(), typedqueue.NewStore(kube.KeyOf[*corev1.Pod]))
+				check.ErrorIs(t, "source error", err, syscall.ECONNREFUSED)
+				failures[i] = check.Elapsed()
+			})
+		}
+		wg.Wait()
+
+		spread := func(times []time.Duration) time.Duration { return slices.Max(times) - slices.Min(times) }
+		check.Between(t, "spread of the first retries", spread(firstRetries), 2*time.Second, 3*time.Second)
+		check.Between(t, "spread of the failures", spread(failures), 10*time.Second, 25*time.Second)
+	})
+}
+
+func TestSourceDoesNotCountSlowListAsOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pods := newPodInformer(alternate(
+			respond(422, status(422, "cannot stream"), 0),
+			respond(200, podList, 2*time.Minute),
+			respond(200, "", time.Hour),
+		).pods())
+		pods.OnError = func(err error) { t.Errorf("source error = %v, want none", err) }
+		go pods.Run(t.Context())
+
+		check.Advance(5 * time.Minute)
+
+		check.Equal(t, "number of stored objects", pods.Store().Len(), 1)
+	})
+}
+
+func TestSourceStopsAtOnceDuringOutage(t *testing.T) {
+	faults := map[string]responder{"refused": refused, "429": throttle("1"), "429 event": throttledEvent}
+	stops := map[string]time.Duration{"resuming": time.Minute + 10*time.Second, "relisting": time.Hour}
+	for name, fault := range faults {
+		for phase, stopAt := range stops {
+			check.Bubble(t, name+" while "+phase, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), stopAt)
+				defer cancel()
+
+				newPodInformer(failsAfterSync(fault).pods()).Run(ctx)
+
+				check.Equal(t, "time when Run returned", check.Elapsed(), stopAt)
+			})
+		}
 	}
 }
 
@@ -441,7 +662,6 @@ func TestSourceFallsBackToOrdinaryList(t *testing.T) {
 	}
 }
 
-// An ordinary list would need more memory, in the client and in the server.
 // A watchingServer is a fakeServer with its own Watch method.
 type watchingServer struct {
 	fakeServer
@@ -454,7 +674,7 @@ func (s watchingServer) Watch(context.Context, metav1.ListOptions) (watch.Interf
 
 func TestSourceReportsClientThatMisbehaves(t *testing.T) {
 	watches := map[string]func() (watch.Interface, error){
-		"no watch after 45s": func() (watch.Interface, error) {
+		"no working watch": func() (watch.Interface, error) {
 			time.Sleep(50 * time.Second) // despite its context
 			return watch.NewFake(), nil
 		},
@@ -475,8 +695,9 @@ func TestSourceReportsClientThatMisbehaves(t *testing.T) {
 	}
 }
 
+// An ordinary list would need more memory, in the client and in the server.
 func TestSourceStreamsAgainAfterOutage(t *testing.T) {
-	faults := map[string]responder{"refused": failAfter(0, syscall.ECONNREFUSED), "429": throttle("1")}
+	faults := map[string]responder{"refused": refused, "429": throttle("1")}
 	for name, fault := range faults {
 		check.Bubble(t, name, func(t *testing.T) {
 			pods := newPodInformer(responder(func(req *http.Request) (*http.Response, error) {

@@ -19,6 +19,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
@@ -36,6 +37,10 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 	t.Parallel()
 	server := apiserver.Start(t)
 	c := newCluster(t, server.Config())
+
+	t.Log("a load balancer refuses connections for two seconds")
+	checkBriefRefusalCostsNoList(t, c, server.Config())
+
 	c.putOriginals(0, 2000, "initial")
 	unlabeled := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "unlabeled"}}
 	if _, err := c.client.ConfigMaps(from).Create(t.Context(), unlabeled, metav1.CreateOptions{}); err != nil {
@@ -80,6 +85,29 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 
 	t.Log("an outage from the start")
 	startController(t, spy).stopDuringOutage()
+}
+
+// checkBriefRefusalCostsNoList runs a controller behind a proxy that restarts.
+func checkBriefRefusalCostsNoList(t *testing.T, c *cluster, config *rest.Config) {
+	proxy := startProxy(t, config)
+	spy := newSpy(config)
+	defer startController(t, spy).stop()
+
+	// A Reflector does not resume a new watch that has delivered nothing.
+	for _, value := range []string{"listed", "watched"} {
+		c.putOriginals(0, 2, value)
+		c.waitForCopies()
+	}
+
+	proxy.stop()
+	waitUntil(t, "the watches are refused", func() bool { return spy.refusals.Load() >= 2 })
+	c.putOriginals(0, 1, "during the refusal") // only one informer can see this
+	c.delete(to, 1, 2)                         // and only the other can see this
+	time.Sleep(2 * time.Second)
+	proxy.start()
+	c.waitForCopies()
+
+	check.Equal(t, "lists by two informers", spy.streams.Load()+spy.lists.Load(), 2)
 }
 
 // A controller is a call to run.
@@ -260,6 +288,8 @@ type spy struct {
 	client corev1client.ConfigMapsGetter
 
 	lists          atomic.Int64 // calls to List
+	streams        atomic.Int64 // requests for a streaming list
+	refusals       atomic.Int64 // watches whose connection was refused
 	expirations    atomic.Int64 // watches whose resource version was too old
 	otherEncodings atomic.Int64 // responses that were not protobuf
 
@@ -321,7 +351,13 @@ func (c spyClient) Watch(ctx context.Context, options metav1.ListOptions) (watch
 		return silent, nil
 	}
 
+	if options.SendInitialEvents != nil {
+		c.spy.streams.Add(1)
+	}
 	w, err := c.ConfigMapInterface.Watch(ctx, options)
+	if utilnet.IsConnectionRefused(err) {
+		c.spy.refusals.Add(1)
+	}
 	if err != nil {
 		return nil, err
 	}
