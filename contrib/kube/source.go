@@ -95,7 +95,7 @@ type Client[L runtime.Object] interface {
 // as an expired resource version, the source fails: the Informer reports the cause,
 // and relists after a backoff. The source also fails if:
 //
-//   - It has had no working watch for 35 to 60 seconds, chosen at random. A watch
+//   - It has had no working watch for 35 to 55 seconds, chosen at random. A watch
 //     works if it delivers an event or stays open for a second.
 //   - Fifteen minutes pass without a list, an event, or a watch that lasts until
 //     its timeout. A connection can go silent without failing, for example
