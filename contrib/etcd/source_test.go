@@ -17,6 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/informer"
@@ -108,6 +110,7 @@ func TestSourceFailsIfSilenceContinues(t *testing.T) {
 // A fakeCluster is an empty etcd cluster that can lose its leader.
 type fakeCluster struct {
 	leaderless atomic.Bool
+	proxyError atomic.Bool // every read gets an error response
 	lists      atomic.Int64
 }
 
@@ -115,6 +118,9 @@ type fakeCluster struct {
 func (c *fakeCluster) serve(_ context.Context, _ string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	if c.leaderless.Load() {
 		return rpctypes.ErrGRPCNoLeader
+	}
+	if c.proxyError.Load() {
+		return status.Error(codes.Unavailable, "no healthy upstream")
 	}
 	if !req.(*etcdserverpb.RangeRequest).CountOnly {
 		c.lists.Add(1)
@@ -203,6 +209,32 @@ func TestSourceReportsOutageWithinAMinute(t *testing.T) {
 	})
 }
 
+func TestErrorResponsesAreAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c fakeCluster
+		failures := c.startInformer(t, standaloneInformer)
+		failFor := func(d time.Duration) {
+			c.proxyError.Store(true)
+			time.Sleep(d)
+			c.proxyError.Store(false)
+		}
+
+		failFor(30 * time.Second)
+		time.Sleep(time.Minute)
+		if len(failures) != 0 {
+			t.Fatalf("failure after a brief outage = %v, want none", <-failures)
+		}
+
+		failFor(time.Minute)
+		if len(failures) != 1 {
+			t.Fatalf("%d failures after a minute, want 1", len(failures))
+		}
+		if err, want := <-failures, "no healthy upstream"; !strings.Contains(err.Error(), want) {
+			t.Errorf("error = %q, want it to contain %q", err, want)
+		}
+	})
+}
+
 func TestBriefOutageCostsNoList(t *testing.T) {
 	forEachOutageStart(t, func(t *testing.T, start time.Duration) {
 		var c fakeCluster
@@ -218,28 +250,38 @@ func TestBriefOutageCostsNoList(t *testing.T) {
 }
 
 func TestListsAfterOutageAreSpreadOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const replicas = 100
-		var c fakeCluster
-		for range replicas {
-			c.startInformer(t, standaloneInformer)
-		}
-		c.loseLeader(time.Minute)
+	outages := map[string]func(*fakeCluster) *atomic.Bool{
+		"no leader":       func(c *fakeCluster) *atomic.Bool { return &c.leaderless },
+		"error responses": func(c *fakeCluster) *atomic.Bool { return &c.proxyError },
+	}
+	for name, outage := range outages {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const replicas = 100
+				var c fakeCluster
+				for range replicas {
+					c.startInformer(t, standaloneInformer)
+				}
+				outage(&c).Store(true)
+				time.Sleep(80 * time.Second)
+				c.lists.Store(0)
+				outage(&c).Store(false)
 
-		c.lists.Store(0)
-		var total int64
-		for second := range 21 {
-			time.Sleep(time.Second)
-			lists := c.lists.Swap(0)
-			if lists > replicas/4 { // five are expected
-				t.Errorf("%d lists in second %d, want at most %d", lists, second, replicas/4)
-			}
-			total += lists
-		}
-		if total != replicas {
-			t.Errorf("%d lists in all, want %d", total, replicas)
-		}
-	})
+				var total int64
+				for second := range 21 {
+					time.Sleep(time.Second)
+					lists := c.lists.Swap(0)
+					if lists > replicas/4 { // five are expected
+						t.Errorf("%d lists in second %d, want at most %d", lists, second, replicas/4)
+					}
+					total += lists
+				}
+				if total != replicas {
+					t.Errorf("%d lists in all, want %d", total, replicas)
+				}
+			})
+		})
+	}
 }
 
 func TestControllerWatchOutlastsOutage(t *testing.T) {
