@@ -32,8 +32,8 @@ const (
 	outageJitter  = 15 * time.Second
 
 	// retryDelay is the wait after a watch is refused or throttled. It must be at
-	// least minWatchDuration, or the Reflector would not resume. The Reflector's
-	// own backoff is of no use: after a few brief outages, it exceeds outageTimeout.
+	// least a second, or the Reflector would relist after an empty watch. Its own
+	// backoff is of no use: after a few brief outages, that exceeds outageTimeout.
 	retryDelay  = time.Second
 	retryJitter = 3 * time.Second
 
@@ -42,8 +42,9 @@ const (
 	progressTimeout = 15 * time.Minute
 
 	// minWatchDuration is how long a watch without events must last to count as
-	// having worked. The value is the Reflector's.
-	minWatchDuration = time.Second
+	// having worked. A struggling server may accept a watch and take a few
+	// seconds to fail it.
+	minWatchDuration = 5 * time.Second
 )
 
 var (
@@ -95,8 +96,8 @@ type Client[L runtime.Object] interface {
 // as an expired resource version, the source fails: the Informer reports the cause,
 // and relists after a backoff. The source also fails if:
 //
-//   - It has had no working watch for 35 to 55 seconds, chosen at random. A watch
-//     works if it delivers an event or stays open for a second.
+//   - It has had no working watch for 30 to 60 seconds, chosen at random. A watch
+//     works if it delivers an event or stays open for five seconds.
 //   - Fifteen minutes pass without a list, an event, or a watch that lasts until
 //     its timeout. A connection can go silent without failing, for example
 //     behind a proxy.
@@ -226,28 +227,12 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 		m.mayStream = false // the Reflector would repeat an incomplete stream forever
 	}
 
-	if m.outage.deadline.IsZero() {
-		m.outage.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
-	}
-	remaining := time.Until(m.outage.deadline)
-	if remaining <= 0 {
-		m.giveUp(errShortWatch) // the only failure that leaves no lastErr
-		return nil, errNoWatch
-	}
-
 	// The server's clock may be a little faster than ours.
 	timeout := time.Duration(*options.TimeoutSeconds) * time.Second
 	completeAt := time.Now().Add(timeout - time.Second)
 
-	// The REST client can retry a request silently for minutes. A deadline on ctx
-	// would stop that, but would also end the watch after it has been accepted.
 	ctx, cancel := context.WithCancel(ctx)
-	timer := time.AfterFunc(remaining, cancel)
-	w, err := start(ctx, options)
-	if timedOut := !timer.Stop(); timedOut {
-		// A watch that was accepted too late has been canceled, and has no error.
-		m.giveUp(fmt.Errorf("the server is unreachable or throttling: %v", cmp.Or(err, ctx.Err())))
-	}
+	w, err := m.startInTime(func() (watch.Interface, error) { return start(ctx, options) }, cancel)
 	if listing {
 		m.outage = outage{} // the time that a list takes does not count
 	}
@@ -257,7 +242,7 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 		if listing {
 			return nil, errNoWatch
 		}
-		return watch.NewEmptyWatch(), nil
+		return watch.NewEmptyWatch(), nil // the Reflector resumes it, unless the call has ended
 	}
 
 	in, out := w.ResultChan(), make(chan watch.Event)
@@ -268,6 +253,29 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 		m.relay(ctx, in, out, listing, completeAt)
 	})
 	return watch.NewProxyWatcher(out), nil
+}
+
+// startInTime returns the result of start. If the outage reaches its deadline
+// first, it calls cancel and ends the call to the source.
+func (m *monitor) startInTime(start func() (watch.Interface, error), cancel func()) (watch.Interface, error) {
+	if m.outage.deadline.IsZero() {
+		m.outage.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
+	}
+	remaining := time.Until(m.outage.deadline)
+	if remaining <= 0 {
+		m.giveUp(errShortWatch) // if no watch had an error, they all ended early
+		return nil, errNoWatch
+	}
+
+	// The REST client can retry a request silently for minutes. A deadline on its
+	// context would stop that, but would also end the watch after it is accepted.
+	timer := time.AfterFunc(remaining, cancel)
+	w, err := start()
+	if timedOut := !timer.Stop(); timedOut {
+		// If the watch was accepted too late, err is nil and the caller must stop it.
+		m.giveUp(fmt.Errorf("the server is unreachable or throttling: %v", cmp.Or(err, context.Canceled)))
+	}
+	return w, err
 }
 
 // relay forwards the events of a watch until it ends or fails, or ctx is done. If

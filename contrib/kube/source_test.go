@@ -317,6 +317,15 @@ func throttle(retryAfter string) responder {
 	}
 }
 
+// throttledAfter accepts a watch, and ends it with a 429 event after d.
+func throttledAfter(d time.Duration) responder {
+	return func(req *http.Request) (*http.Response, error) {
+		quiet, _ := respond(http.StatusOK, "", d)(req)
+		quiet.Body = io.NopCloser(io.MultiReader(quiet.Body, strings.NewReader(errorEvent(429, "slow down"))))
+		return quiet, nil
+	}
+}
+
 // failAfter fails with a network error after d.
 func failAfter(d time.Duration, cause error) responder {
 	return delay(d, func(*http.Request) (*http.Response, error) {
@@ -449,6 +458,7 @@ func TestSourceFailsWithinAMinuteIfNoWatchWorks(t *testing.T) {
 	faults := map[string]responder{
 		"accepted late and closed at once": closedLate,
 		"accepted and throttled at once":   throttledEvent,
+		"accepted and throttled later":     throttledAfter(3 * time.Second),
 		"refused or throttled":             alternate(refused, throttledEvent),
 		"a different fault each time":      alternate(refused, closedLate, reset, throttledEvent, throttle("1")),
 	}
