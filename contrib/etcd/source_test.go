@@ -111,13 +111,18 @@ func TestSourceFailsIfSilenceContinues(t *testing.T) {
 type fakeCluster struct {
 	leaderless atomic.Bool
 	proxyError atomic.Bool // every read gets an error response
+	hangNext   atomic.Bool // the next read goes to a node that never answers
 	lists      atomic.Int64
 }
 
 // serve answers a read in place of the network.
-func (c *fakeCluster) serve(_ context.Context, _ string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+func (c *fakeCluster) serve(ctx context.Context, _ string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	if c.leaderless.Load() {
 		return rpctypes.ErrGRPCNoLeader
+	}
+	if c.hangNext.Swap(false) {
+		<-ctx.Done()
+		return status.FromContextError(ctx.Err()).Err()
 	}
 	if c.proxyError.Load() {
 		return status.Error(codes.Unavailable, "no healthy upstream")
@@ -231,6 +236,19 @@ func TestErrorResponsesAreAnOutage(t *testing.T) {
 		}
 		if err, want := <-failures, "no healthy upstream"; !strings.Contains(err.Error(), want) {
 			t.Errorf("error = %q, want it to contain %q", err, want)
+		}
+	})
+}
+
+func TestOneHungNodeIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c fakeCluster
+		failures := c.startInformer(t, standaloneInformer)
+		c.hangNext.Store(true)
+		time.Sleep(5 * time.Minute)
+
+		if lists := c.lists.Load(); lists != 1 || len(failures) != 0 {
+			t.Errorf("%d lists and %d failures, want 1 and 0", lists, len(failures))
 		}
 	})
 }
