@@ -207,11 +207,18 @@ type monitor struct {
 	outage outage
 }
 
-// An outage lasts from a request for a watch until some watch works. The zero
-// value means that there is none.
+// An outage lasts from a request for a watch, or an error, until some watch works.
+// The zero value means that there is none.
 type outage struct {
 	deadline time.Time // when the source gives up
 	lastErr  error     // the latest error that was retried, if any
+}
+
+// begin sets the deadline, unless the outage has begun already.
+func (o *outage) begin() {
+	if o.deadline.IsZero() {
+		o.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
+	}
 }
 
 // A watchFunc is the Watch method of a Client.
@@ -258,9 +265,7 @@ func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.Lis
 // startInTime returns the result of start. If the outage reaches its deadline
 // first, it calls cancel and ends the call to the source.
 func (m *monitor) startInTime(start func() (watch.Interface, error), cancel func()) (watch.Interface, error) {
-	if m.outage.deadline.IsZero() {
-		m.outage.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
-	}
+	m.outage.begin()
 	remaining := time.Until(m.outage.deadline)
 	if remaining <= 0 {
 		m.giveUp(errShortWatch) // if no watch had an error, they all ended early
@@ -338,6 +343,7 @@ func (m *monitor) watchFailed(ctx context.Context, err error, listing bool) {
 
 	switch {
 	case unavailable && !listing:
+		m.outage.begin()
 		m.outage.lastErr = err
 		select {
 		case <-time.After(retryDelay + rand.N(retryJitter)):
