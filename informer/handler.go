@@ -9,8 +9,10 @@ import (
 // every later change.
 //
 // Handlers are called one at a time, with no lock held, after the Store has
-// been updated. A slow handler delays the others and may cause intermediate
-// versions to be skipped, so slow work belongs in a queue; see [Informer.Feed].
+// been updated. A slow handler delays the others and the Store too, so slow work
+// belongs in a queue (see [Informer.Feed]), and a handler must not call
+// [typedqueue.Store.WaitFor]. Consecutive updates are coalesced, so even an idle
+// handler can miss an intermediate version.
 //
 // Calling remove unregisters h. It does not wait for a notification that is
 // already under way, so a handler may call it. Further calls have no effect.

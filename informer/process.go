@@ -9,25 +9,61 @@ import (
 // This file contains the process loop, which takes changes from the DeltaFIFO to
 // the Store and the listeners.
 
-// processLoop applies the changes in fifo until ctx is done. It subscribes new
-// listeners between changes, so that each of them sees a consistent Store
-// followed by exactly the later changes.
+// processLoop applies the changes in fifo, and resyncs it periodically, until ctx
+// is done.
 func (inf *Informer[K, V]) processLoop(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) {
-	for ctx.Err() == nil {
-		if l := inf.state.firstUnsubscribed(); l != nil {
-			inf.subscribe(ctx, l)
-			continue
-		}
-		if fifo.HasSynced() {
-			inf.state.markSynced()
-		}
+	for inf.processUntilResync(ctx, fifo) {
+		inf.processBacklog(ctx, fifo) // Resync skips the keys that are pending
+		fifo.Resync()
 
-		// Blocking in Pop would miss new listeners and an empty initial list.
-		if fifo.Len() == 0 {
-			inf.state.waitForWork(ctx)
-			continue
+		// If the next period began now, slow handlers would never be idle, and the
+		// reflector would wait forever to poll again.
+		inf.processBacklog(ctx, fifo)
+	}
+}
+
+// processUntilResync applies changes until a resync is due. It reports false if ctx
+// is done first.
+func (inf *Informer[K, V]) processUntilResync(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) bool {
+	period := ctx
+	if inf.Resync > 0 {
+		var cancel context.CancelFunc
+		period, cancel = context.WithTimeout(ctx, inf.Resync)
+		defer cancel()
+	}
+
+	for {
+		inf.syncListeners(ctx, fifo)
+		switch {
+		case period.Err() != nil:
+			return ctx.Err() == nil
+		case fifo.Len() == 0:
+			// Blocking in Pop would miss new listeners and an empty initial list.
+			inf.state.waitForWork(period)
+		default:
+			fifo.Pop(ctx, inf.handleDeltas) // fails only if ctx is done
 		}
-		fifo.Pop(ctx, inf.handleDeltas) // fails only if ctx is done
+	}
+}
+
+// processBacklog applies the changes of the keys that are pending now, unless ctx is
+// done. Waiting for fifo to be idle would not do: a busy object can prevent that.
+func (inf *Informer[K, V]) processBacklog(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) {
+	for n := fifo.Len(); n > 0 && ctx.Err() == nil; n-- {
+		inf.syncListeners(ctx, fifo)
+		fifo.Pop(ctx, inf.handleDeltas)
+	}
+}
+
+// syncListeners subscribes the new listeners, and records whether all have seen the
+// initial list. It runs between changes, so that a listener sees a consistent Store
+// followed by exactly the later changes.
+func (inf *Informer[K, V]) syncListeners(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) {
+	for l := inf.state.firstUnsubscribed(); l != nil; l = inf.state.firstUnsubscribed() {
+		inf.subscribe(ctx, l)
+	}
+	if fifo.HasSynced() && ctx.Err() == nil { // cancellation cuts a replay short
+		inf.state.markSynced()
 	}
 }
 

@@ -1,0 +1,95 @@
+package informer
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+)
+
+// Report lets a [Source] that keeps retrying report an error without returning,
+// which would cost a list. The Informer logs err and passes it to OnError, and
+// does nothing else, whatever markers err carries. A nil err reports that the
+// Source works again, which is logged only if it was failing.
+//
+// The context must be the Source's, or derived from it. Report does nothing once
+// that call to the Source has returned or been canceled. If the Source was not
+// called by an Informer, Report logs an error to [slog.Default] and ignores nil.
+//
+// Report may be called from any goroutine. Given an error, it blocks until
+// OnError has returned, so OnError must not call it. Given nil, it never waits
+// for OnError. It panics if ctx is nil.
+func Report(ctx context.Context, err error) {
+	checkContext(ctx)
+	if call, ok := ctx.Value(activeCallKey{}).(*activeCall); ok {
+		call.report(ctx, err)
+	} else if err != nil {
+		slog.WarnContext(ctx, reportMessage, "err", err)
+	}
+}
+
+const reportMessage = "typedqueue: source is failing"
+
+// activeCallKey is the context key for an *activeCall.
+type activeCallKey struct{}
+
+// An activeCall takes the reports of one call to a Source.
+type activeCall struct {
+	reporter *reporter
+	active   context.Context // done once the call has returned or been canceled
+
+	// reporting has a value while an error is being reported. Unlike a mutex, it
+	// can be waited for together with a context.
+	reporting chan struct{}
+}
+
+// acceptReports returns a context for one call to a Source. The stop function
+// waits for a report in progress, and makes later ones do nothing.
+func (r *reporter) acceptReports(ctx context.Context) (_ context.Context, stop func()) {
+	active, cancel := context.WithCancel(ctx)
+	call := &activeCall{reporter: r, active: active, reporting: make(chan struct{}, 1)}
+
+	return context.WithValue(ctx, activeCallKey{}, call), func() {
+		cancel()
+		call.reporting <- struct{}{}
+	}
+}
+
+func (c *activeCall) report(ctx context.Context, err error) {
+	if c.active.Err() != nil {
+		return
+	}
+	if err == nil {
+		c.reporter.success()
+		return
+	}
+
+	select {
+	case c.reporting <- struct{}{}:
+		defer func() { <-c.reporting }()
+		c.reporter.failure(ctx, slog.LevelWarn, reportMessage, err)
+	case <-c.active.Done():
+	}
+}
+
+// A reporter tells the log and OnError how a Source is doing.
+type reporter struct {
+	logger  *slog.Logger
+	onError func(error)
+	failing atomic.Bool // a failure has been logged, but no recovery yet
+}
+
+// failure logs err and passes it to OnError. Its calls must not overlap.
+func (r *reporter) failure(ctx context.Context, level slog.Level, msg string, err error, args ...any) {
+	r.failing.Store(true)
+	r.logger.Log(ctx, level, msg, append([]any{"err", err}, args...)...)
+	if r.onError != nil {
+		r.onError(err)
+	}
+}
+
+// success logs the recovery of the Source, if it was failing.
+func (r *reporter) success() {
+	if r.failing.Swap(false) {
+		r.logger.Info("typedqueue: source recovered")
+	}
+}
