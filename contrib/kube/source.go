@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"reflect"
 	"strings"
 	"sync"
@@ -25,17 +24,10 @@ import (
 )
 
 const (
-	// outageTimeout is how long a source tries to get a watch that works. The REST
-	// client's dial timeout of 30 seconds comes first, so that the error can name
-	// that cause. The jitter keeps informers from relisting all at once.
-	outageTimeout = 35 * time.Second
-	outageJitter  = 15 * time.Second
-
-	// retryDelay is the wait after a watch is refused or throttled. It must be at
-	// least a second, or the Reflector would relist after an empty watch. Its own
-	// backoff is of no use: after a few brief outages, that exceeds outageTimeout.
-	retryDelay  = time.Second
-	retryJitter = 3 * time.Second
+	// reportDelay is how long an outage lasts before it is reported, and
+	// reportInterval is the time between further reports.
+	reportDelay    = 35 * time.Second
+	reportInterval = time.Minute
 
 	// progressTimeout is how long a source may go without progress. It exceeds the
 	// longest timeout that a Reflector sets on a watch, which is ten minutes.
@@ -50,10 +42,10 @@ const (
 var (
 	errNoProgress = fmt.Errorf("no list, event or completed watch for %v", progressTimeout)
 	errShortWatch = errors.New("the connection was closed at the start of a watch")
+	errNoStream   = errors.New("no streaming list") // makes a Reflector fall back to List
 
-	// errNoWatch is the only error that a Reflector gets from a request for a watch.
-	// It does not retry this error, and falls back to List if it was streaming.
-	errNoWatch = errors.New("no watch")
+	// The REST client retries some failures silently, and then hides their cause.
+	errNoAnswer = errors.New("the server did not answer, closed the connection or is throttling")
 )
 
 // KeyOf returns obj's namespace and name. It is the key function for an Informer
@@ -90,24 +82,21 @@ type Client[L runtime.Object] interface {
 //	source := kube.Source[*corev1.Pod]("shop/pods", client, metav1.ListOptions{})
 //	pods := informer.New(kube.KeyOf, source)
 //
-// The source runs a [cache.Reflector], and resumes a watch wherever client-go
-// does: when it ends, loses its connection, or is refused or throttled. A brief
-// outage therefore costs no list, and is not reported. After any other error, such
-// as an expired resource version, the source fails: the Informer reports the cause,
-// and relists after a backoff. The source also fails if:
+// The source runs a [cache.Reflector], so it lists and retries when client-go does.
+// It also passes a lasting outage to [informer.Report], within a minute and then once
+// a minute. An outage lasts until a watch delivers an event or stays open for five
+// seconds.
 //
-//   - It has had no working watch for 30 to 60 seconds, chosen at random. A watch
-//     works if it delivers an event or stays open for five seconds.
-//   - Fifteen minutes pass without a list, an event, or a watch that lasts until
-//     its timeout. A connection can go silent without failing, for example
-//     behind a proxy.
-//   - It receives an object that is not a T.
+// Where client-go would list again, as after an expired resource version or a failed
+// list, the source returns the cause, and the Informer calls it again after a backoff.
+// Unlike client-go, it also does so if it receives an object that is not a T, or if
+// 15 minutes pass without a list, an event, or a watch that lasts until its timeout.
+// A connection can go silent without failing, for example behind a proxy.
 //
 // The source asks the server to stream each list, unless client is one of
 // client-go's fakes. It falls back to an ordinary list if the server rejects the
-// stream or ends it early, but fails if the server is down, throttles it, or has not
-// accepted it in time. An ordinary list that is answered with Retry-After fails only
-// after the client has waited and retried ten times.
+// stream or ends it early. An ordinary list that hangs or is answered with Retry-After
+// does not count as an outage until it fails, though the Informer logs its delay.
 //
 // The Informer's Transform is applied to each streamed object as it arrives, so
 // that the whole list is never in memory untransformed. As in client-go, it is
@@ -143,6 +132,9 @@ func Source[T, L runtime.Object](
 			return client.List(ctx, withSelectors(options))
 		},
 		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+			if options.SendInitialEvents != nil {
+				return store.monitor.streamList(ctx, client.Watch, withSelectors(options))
+			}
 			return store.monitor.watch(ctx, client.Watch, withSelectors(options))
 		},
 	}
@@ -154,13 +146,14 @@ func Source[T, L runtime.Object](
 	return func(ctx context.Context, sink informer.Sink[T]) error {
 		callCtx, cancel := context.WithCancelCause(ctx)
 		m := &monitor{
+			name:      name,
 			fail:      cancel,
 			watchdog:  time.AfterFunc(progressTimeout, func() { cancel(errNoProgress) }),
 			mayStream: canStream(client),
 		}
 		defer func() {
 			cancel(nil)
-			m.relays.Wait()
+			m.goroutines.Wait()
 			m.watchdog.Stop()
 		}()
 
@@ -173,7 +166,8 @@ func Source[T, L runtime.Object](
 		case callCtx.Err() != nil:
 			err = context.Cause(callCtx)
 		case err == nil:
-			err = errShortWatch // the only failure that the Reflector detects by itself
+			// The Reflector only logs the error that ends a watch.
+			err = fmt.Errorf("failed to watch: %w", m.causeOr(errShortWatch))
 		}
 		return fmt.Errorf("kube: %s: %w", name, err)
 	}
@@ -192,180 +186,177 @@ func isFake(client any) bool {
 	return strings.HasPrefix(reflect.TypeOf(client).String(), "*fake.")
 }
 
-// A monitor supervises the watches of one call to a source. A Reflector would
-// retry some of their errors forever and discard the others, so the monitor keeps
-// all of them from the Reflector. It either ends the watch without an error, which
-// makes the Reflector resume it, or ends the call.
+// A monitor observes the watches of one call to a source, and reports their outages.
 type monitor struct {
-	fail      context.CancelCauseFunc // ends the call with an error
-	watchdog  *time.Timer             // calls fail unless there is progress
-	mayStream bool                    // the client can stream, and has not been asked to yet
-	relays    sync.WaitGroup
+	name       string
+	fail       context.CancelCauseFunc // ends the call with an error
+	watchdog   *time.Timer             // calls fail unless there is progress
+	mayStream  bool                    // the client can stream, and has not been asked to yet
+	goroutines sync.WaitGroup
 
-	// outage needs no lock, because the Reflector asks for the next watch only
-	// after the relay of the previous one has closed its channel.
-	outage outage
-}
-
-// An outage lasts from a request for a watch, or an error, until some watch works.
-// The zero value means that there is none.
-type outage struct {
-	deadline time.Time // when the source gives up
-	lastErr  error     // the latest error that was retried, if any
-}
-
-// begin sets the deadline, unless the outage has begun already.
-func (o *outage) begin() {
-	if o.deadline.IsZero() {
-		o.deadline = time.Now().Add(outageTimeout + rand.N(outageJitter))
-	}
+	mu     sync.Mutex // guards the fields below
+	outage chan bool  // nil if there is none; at its end, receives whether a watch works
+	cause  error      // why the latest watch failed, if known
 }
 
 // A watchFunc is the Watch method of a Client.
 type watchFunc = func(context.Context, metav1.ListOptions) (watch.Interface, error)
 
-// watch starts a watch for the Reflector.
+// watch starts a watch. If that fails, the Reflector decides what follows.
 func (m *monitor) watch(ctx context.Context, start watchFunc, options metav1.ListOptions) (watch.Interface, error) {
-	listing := options.SendInitialEvents != nil
-	if listing {
-		if !m.mayStream {
-			return nil, errNoWatch
-		}
-		m.mayStream = false // the Reflector would repeat an incomplete stream forever
-	}
-
 	// The server's clock may be a little faster than ours.
 	timeout := time.Duration(*options.TimeoutSeconds) * time.Second
 	completeAt := time.Now().Add(timeout - time.Second)
 
-	ctx, cancel := context.WithCancel(ctx)
-	w, err := m.startInTime(func() (watch.Interface, error) { return start(ctx, options) }, cancel)
-	if listing {
-		m.outage = outage{} // the time that a list takes does not count
-	}
+	m.beginOutage(ctx)
+	w, err := start(ctx, options)
+	m.setCause(err)
 	if err != nil {
-		defer cancel()
-		m.watchFailed(ctx, err, listing)
-		if listing {
-			return nil, errNoWatch
-		}
-		return watch.NewEmptyWatch(), nil // the Reflector resumes it, unless the call has ended
+		return nil, fmt.Errorf("failed to watch: %w", err)
 	}
 
 	in, out := w.ResultChan(), make(chan watch.Event)
-	m.relays.Go(func() {
+	m.goroutines.Go(func() {
 		defer close(out)
-		defer cancel()
 		defer w.Stop()
-		m.relay(ctx, in, out, listing, completeAt)
+		m.relay(ctx, in, out, options.SendInitialEvents != nil)
+		if time.Now().After(completeAt) {
+			m.progress()
+		}
 	})
 	return watch.NewProxyWatcher(out), nil
 }
 
-// startInTime returns the result of start. If the outage reaches its deadline
-// first, it calls cancel and ends the call to the source.
-func (m *monitor) startInTime(start func() (watch.Interface, error), cancel func()) (watch.Interface, error) {
-	m.outage.begin()
-	remaining := time.Until(m.outage.deadline)
-	if remaining <= 0 {
-		m.giveUp(errShortWatch) // if no watch had an error, they all ended early
-		return nil, errNoWatch
+// streamList starts a watch that begins with a list.
+func (m *monitor) streamList(ctx context.Context, start watchFunc, options metav1.ListOptions) (watch.Interface, error) {
+	if !m.mayStream {
+		return nil, errNoStream
 	}
+	m.mayStream = false // the Reflector would repeat an incomplete stream forever
 
-	// The REST client can retry a request silently for minutes. A deadline on its
-	// context would stop that, but would also end the watch after it is accepted.
-	timer := time.AfterFunc(remaining, cancel)
-	w, err := start()
-	if timedOut := !timer.Stop(); timedOut {
-		// If the watch was accepted too late, err is nil and the caller must stop it.
-		m.giveUp(fmt.Errorf("the server is unreachable or throttling: %v", cmp.Or(err, context.Canceled)))
+	w, err := m.watch(ctx, start, options)
+	m.endOutage(false) // the time that a list takes does not count
+	if err != nil {
+		m.streamFailed(err)
+		return nil, errNoStream
 	}
-	return w, err
+	return w, nil
+}
+
+// streamFailed ends the call if the server is down or throttling, since an ordinary
+// list would not help. The Reflector never sees the error of a stream, because it
+// would back off in a way that cannot be canceled.
+func (m *monitor) streamFailed(err error) {
+	if utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err) {
+		m.fail(err)
+	}
 }
 
 // relay forwards the events of a watch until it ends or fails, or ctx is done. If
-// listing is true, the watch begins with a list. If it lasts until completeAt, it
-// has reached its timeout.
-func (m *monitor) relay(
-	ctx context.Context, in <-chan watch.Event, out chan<- watch.Event, listing bool, completeAt time.Time,
-) {
-	accepted := time.Now()
-	empty := true
+// listing is true, the watch begins with a list.
+func (m *monitor) relay(ctx context.Context, in <-chan watch.Event, out chan<- watch.Event, listing bool) {
+	stayedOpen := time.After(minWatchDuration)
 	for {
 		var event watch.Event
 		var ok bool
 		select {
 		case event, ok = <-in:
+		case <-stayedOpen:
+			m.endOutage(true)
+			continue
 		case <-ctx.Done():
-			return
-		}
-
-		if worked := !empty || time.Since(accepted) >= minWatchDuration; worked {
-			m.outage = outage{}
 		}
 
 		switch {
-		case !ok && listing:
-			return // the Reflector falls back to List
 		case !ok:
-			if time.Now().After(completeAt) {
-				m.progress()
-			}
-			// The Reflector resumes the watch, unless it was empty and ended within
-			// a second of the request.
+			return
+		case event.Type == watch.Error && listing:
+			m.streamFailed(apierrors.FromObject(event.Object))
 			return
 		case event.Type == watch.Error:
-			m.watchFailed(ctx, apierrors.FromObject(event.Object), listing)
+			m.beginOutage(ctx)
+			m.setCause(apierrors.FromObject(event.Object))
+			send(ctx, out, event)
 			return
 		case !hasMetadata(event.Object):
 			m.fail(fmt.Errorf("got a %T, which has no object metadata", event.Object))
 			return // the Reflector would skip it
-		case listing:
-			listing = !endsList(event)
-		default:
-			m.progress()
+		case endsList(event):
+			listing = false
 		}
-		empty = false
+		m.endOutage(true)
+		m.progress()
+		send(ctx, out, event)
+	}
+}
 
+// progress records evidence that the connection is alive.
+func (m *monitor) progress() {
+	m.watchdog.Reset(progressTimeout)
+}
+
+// beginOutage records that no watch is known to work.
+func (m *monitor) beginOutage(ctx context.Context) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if m.outage == nil {
+		ended := make(chan bool, 1)
+		m.outage = ended
+		m.goroutines.Go(func() { m.reportOutage(ctx, ended) })
+	}
+}
+
+// endOutage stops the reports of the current outage, if there is one.
+func (m *monitor) endOutage(recovered bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if m.outage != nil {
+		m.outage <- recovered
+		m.outage = nil
+		m.cause = nil
+	}
+}
+
+// reportOutage reports an outage until it has ended or ctx is done. It has a
+// goroutine of its own, so that a slow OnError does not hold up the Reflector.
+func (m *monitor) reportOutage(ctx context.Context, ended <-chan bool) {
+	reported := false
+	for delay := reportDelay; ; delay = reportInterval {
 		select {
-		case out <- event:
+		case <-time.After(delay):
+			informer.Report(ctx, fmt.Errorf("kube: %s: no working watch: %w", m.name, m.causeOr(errNoAnswer)))
+			reported = true
+		case recovered := <-ended:
+			if recovered && reported {
+				informer.Report(ctx, nil)
+			}
+			return
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// watchFailed either ends the call with err, or returns when the Reflector may go
-// on: with an ordinary list if the watch was streaming one, or else with a watch.
-func (m *monitor) watchFailed(ctx context.Context, err error, listing bool) {
-	// These are the errors that a Reflector retries.
-	unavailable := utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err)
+func (m *monitor) setCause(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cause = err
+}
 
-	switch {
-	case unavailable && !listing:
-		m.outage.begin()
-		m.outage.lastErr = err
-		select {
-		case <-time.After(retryDelay + rand.N(retryJitter)):
-		case <-ctx.Done():
-		}
-	case listing && !unavailable:
-		// An ordinary list may do better. It would not help if the server is down,
-		// and would only add to its load if it is throttling.
-	default:
-		m.fail(fmt.Errorf("failed to watch: %w", err))
+// causeOr returns why the latest watch failed, or fallback if that is unknown.
+func (m *monitor) causeOr(fallback error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return cmp.Or(m.cause, fallback)
+}
+
+func send(ctx context.Context, out chan<- watch.Event, event watch.Event) {
+	select {
+	case out <- event:
+	case <-ctx.Done():
 	}
-}
-
-// giveUp ends the call because the outage has reached its deadline. It reports
-// the latest error that was retried, or cause if there is none.
-func (m *monitor) giveUp(cause error) {
-	m.fail(fmt.Errorf("no working watch for over %v: %w", outageTimeout, cmp.Or(m.outage.lastErr, cause)))
-}
-
-// progress records evidence that the sink is up to date.
-func (m *monitor) progress() {
-	m.watchdog.Reset(progressTimeout)
 }
 
 func hasMetadata(obj runtime.Object) bool {

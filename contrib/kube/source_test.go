@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -399,9 +400,9 @@ func TestSourceReportsWhyItIsNotCurrent(t *testing.T) {
 		within time.Duration
 	}{
 		{"refused", refused, "connection refused", time.Minute},
-		{"reset", reset, "connection reset", time.Minute},
-		{"dial timeout", failAfter(30*time.Second, os.ErrDeadlineExceeded), "i/o timeout", time.Minute},
-		{"no response", failAfter(time.Hour, errFailed), "unreachable", time.Minute},
+		{"reset", reset, "connection", time.Minute}, // only an ordinary list reveals more
+		{"dial timeout", failAfter(30*time.Second, os.ErrDeadlineExceeded), "did not answer", time.Minute},
+		{"no response", failAfter(time.Hour, errFailed), "did not answer", time.Minute},
 		{"429", throttle("1"), "too many requests", time.Minute},
 		{"429 with a long delay", throttle("32"), "throttling", time.Minute},
 		{"403", onlyWatches(respond(403, status(403, "forbidden"), 0)), "forbidden", time.Second},
@@ -453,27 +454,75 @@ func TestSourceReportsRefusedListAtOnce(t *testing.T) {
 	})
 }
 
-func TestSourceFailsWithinAMinuteIfNoWatchWorks(t *testing.T) {
+func TestSourceReportsOutageEveryMinuteAndThenItsEnd(t *testing.T) {
+	const start, length = time.Minute, 5 * time.Minute
 	closedLate := delay(2*time.Second, respond(200, "", 0))
 	faults := map[string]responder{
+		"refused":                          refused,
+		"reset":                            reset,
+		"one long Retry-After":             throttle("300"),
 		"accepted late and closed at once": closedLate,
 		"accepted and throttled at once":   throttledEvent,
 		"accepted and throttled later":     throttledAfter(3 * time.Second),
-		"refused or throttled":             alternate(refused, throttledEvent),
 		"a different fault each time":      alternate(refused, closedLate, reset, throttledEvent, throttle("1")),
 	}
 	for name, fault := range faults {
 		check.Bubble(t, name, func(t *testing.T) {
-			source := newPodSource(failsAfterSync(fault).pods())
-
-			err := source(t.Context(), typedqueue.NewStore(kube.KeyOf[*corev1.Pod]))
-
-			if want := "no working watch"; !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("source error = %v, want %q", err, want)
+			pods := newPodInformer(failsAfterSync(func(req *http.Request) (*http.Response, error) {
+				if check.Elapsed() < start+length {
+					return fault(req)
+				}
+				return respond(http.StatusOK, "", time.Hour)(req) // a quiet watch
+			}).pods())
+			var log check.LogRecorder
+			var reports []time.Duration
+			pods.Logger = log.Logger()
+			pods.OnError = func(err error) {
+				if check.Elapsed() < start+length {
+					reports = append(reports, check.Elapsed()-start)
+				}
 			}
-			check.Between(t, "length of the outage", check.Elapsed()-time.Minute, 35*time.Second, time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
+			defer cancel()
+
+			pods.Run(ctx)
+
+			const first = 35 * time.Second
+			want := []time.Duration{first, first + time.Minute, first + 2*time.Minute, first + 3*time.Minute, first + 4*time.Minute}
+			check.Equal(t, "times of the reports", reports, want)
+			lines := log.Lines()
+			check.Equal(t, "last line of the log", lines[len(lines)-1], `level=INFO msg="typedqueue: source recovered"`)
 		})
 	}
+}
+
+func TestSourceResumesWhileOnErrorIsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &unreliableServer{fault: refused, length: 45 * time.Second, outages: 1}
+		pods := newPodInformer(responder(server.respond).pods())
+		pods.OnError = func(error) { <-t.Context().Done() }
+		go pods.Run(t.Context())
+
+		check.Advance(3 * time.Minute)
+
+		check.Equal(t, "number of stored objects", pods.Store().Len(), 2)
+	})
+}
+
+// The request for a stream hangs, and then the ordinary list does.
+func TestSourceDoesNotMistakeFallbackForRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log check.LogRecorder
+		pods := newPodInformer(failAfter(time.Minute, syscall.EHOSTUNREACH).pods())
+		pods.Logger = log.Logger()
+		go pods.Run(t.Context())
+
+		check.Advance(5 * time.Minute)
+
+		if lines := strings.Join(log.Lines(), "\n"); strings.Contains(lines, "recovered") {
+			t.Errorf("log reports a recovery:\n%s", lines)
+		}
+	})
 }
 
 // runClientGoReflector keeps store current as client-go's informers do.
@@ -534,6 +583,12 @@ func TestSourceRelistsComparedWithClientGo(t *testing.T) {
 	}{
 		{"refused briefly", refused, brief, 1, 0, 0},
 		{"refused for 30s", refused, long, 1, 0, 0},
+		{"refused for 45s", refused, 45 * time.Second, 1, 0, 0},
+		{"refused for 90s", refused, 90 * time.Second, 1, 0, 0},
+		{"refused for 10m", refused, 10 * time.Minute, 1, 0, 0},
+		{"429 for a minute", throttled, time.Minute, 1, 0, 0},
+		{"reset for a minute", reset, time.Minute, 1, 0, 0},
+		{"a Retry-After of a minute", throttle("60"), brief, 1, 0, 0},
 		{"refused every minute", refused, 10 * time.Second, 10, 0, 0},
 		{"429", throttled, long, 1, 0, 0},
 		{"429 with Retry-After", throttle("1"), long, 1, 0, 0},
@@ -554,10 +609,7 @@ func TestSourceRelistsComparedWithClientGo(t *testing.T) {
 		{"410 event", respond(200, errorEvent(410, "too old"), 0), time.Millisecond, 1, 1, 1},
 
 		// DIFFERENCES.md describes these.
-		{"refused for a minute", refused, time.Minute, 1, 0, 1},
-		{"429 for a minute", throttled, time.Minute, 1, 0, 1},
-		{"reset for a minute", reset, time.Minute, 1, 0, 1},
-		{"a Retry-After of a minute", throttle("60"), brief, 1, 0, 1},
+		{"refused for 20m", refused, 20 * time.Minute, 1, 0, 1},
 		{"silence", respond(200, "", 20*time.Minute), brief, 1, 0, 1},
 		{"wrong type", respond(200, strings.Replace(addedEvent, "Pod", "Node", 1), brief), time.Second, 1, 0, 1},
 	}
@@ -578,38 +630,64 @@ func TestSourceRelistsComparedWithClientGo(t *testing.T) {
 			check.Equal(t, "client-go's objects", len(store.List()), 2)
 			check.Equal(t, "our relists", ours.lists.Load()-1, tt.ours)
 			check.Equal(t, "our objects", pods.Store().Len(), 2)
-			if _, err := recorder.take(); (err != nil) != (tt.ours > 0) {
-				t.Errorf("source error = %v, want one if and only if it relists", err)
+			switch _, err := recorder.take(); {
+			case tt.ours > 0 && err == nil:
+				t.Error("source error = nil, want the cause of the relist")
+			case tt.ours == 0 && err != nil && !strings.Contains(err.Error(), "no working watch"):
+				t.Errorf("source error = %v, want at most the report of an outage", err)
 			}
 		})
 	}
 }
 
-func TestSourcesDoNotRetryOrFailInStep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const sources = 100
-		firstRetries := make([]time.Duration, sources)
-		failures := make([]time.Duration, sources)
-		var wg sync.WaitGroup
-		for i := range sources {
-			server := failsAfterSync(func(req *http.Request) (*http.Response, error) {
-				if firstRetries[i] <= time.Minute {
-					firstRetries[i] = check.Elapsed()
-				}
-				return refused(req)
-			})
-			wg.Go(func() {
-				err := newPodSource(server.pods())(t.Context(), typedqueue.NewStore(kube.KeyOf[*corev1.Pod]))
-				check.ErrorIs(t, "source error", err, syscall.ECONNREFUSED)
-				failures[i] = check.Elapsed()
-			})
-		}
-		wg.Wait()
+func TestSourceDoesNotReportBriefOutage(t *testing.T) {
+	faults := map[string]responder{"refused": refused, "429": throttle("1"), "429 event": throttledEvent}
+	for name, fault := range faults {
+		check.Bubble(t, name, func(t *testing.T) {
+			// The Reflector's first four delays add up to between 12 and 24 seconds.
+			server := &unreliableServer{fault: fault, length: 12 * time.Second, outages: 1}
+			var log check.LogRecorder
+			pods := newPodInformer(responder(server.respond).pods())
+			pods.Logger = log.Logger()
+			go pods.Run(t.Context())
 
-		spread := func(times []time.Duration) time.Duration { return slices.Max(times) - slices.Min(times) }
-		check.Between(t, "spread of the first retries", spread(firstRetries), 2*time.Second, 3*time.Second)
-		check.Between(t, "spread of the failures", spread(failures), 10*time.Second, 25*time.Second)
+			check.Advance(5 * time.Minute)
+
+			check.Equal(t, "number of stored objects", pods.Store().Len(), 2)
+			check.Equal(t, "log", log.Lines(), nil)
+		})
+	}
+}
+
+// Each watch that a flapping server accepts is soon cut off. If it was empty and lasted
+// less than a second, a Reflector lists. A source that retried more often than
+// client-go would therefore list more often too.
+func TestSourceBacksOffAsClientGoDoes(t *testing.T) {
+	const sources = 50
+	requests := func(run func(context.Context, corev1client.PodInterface)) (perSource int) {
+		synctest.Test(t, func(t *testing.T) {
+			var total atomic.Int64
+			for range sources {
+				go run(t.Context(), failsAfterSync(func(req *http.Request) (*http.Response, error) {
+					total.Add(1)
+					return refused(req)
+				}).pods())
+			}
+			check.Advance(10 * time.Minute)
+			perSource = int(total.Load() / sources)
+		})
+		return perSource
+	}
+
+	theirs := requests(func(ctx context.Context, client corev1client.PodInterface) {
+		runClientGoReflector(ctx, client, cache.NewStore(cache.MetaNamespaceKeyFunc))
 	})
+	ours := requests(func(ctx context.Context, client corev1client.PodInterface) {
+		pods := newPodInformer(client)
+		pods.Logger = slog.New(slog.DiscardHandler)
+		pods.Run(ctx)
+	})
+	check.Between(t, "requests of each source", ours, theirs*3/4, theirs*5/4)
 }
 
 func TestSourceDoesNotCountSlowListAsOutage(t *testing.T) {

@@ -38,8 +38,8 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 	server := apiserver.Start(t)
 	c := newCluster(t, server.Config())
 
-	t.Log("a load balancer refuses connections for two seconds")
-	checkBriefRefusalCostsNoList(t, c, server.Config())
+	t.Log("a load balancer refuses connections, briefly and then for long")
+	checkRefusalsCostNoList(t, c, server.Config())
 
 	c.putOriginals(0, 2000, "initial")
 	unlabeled := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "unlabeled"}}
@@ -87,11 +87,12 @@ func TestMirrorConvergesThroughFailures(t *testing.T) {
 	startController(t, spy).stopDuringOutage()
 }
 
-// checkBriefRefusalCostsNoList runs a controller behind a proxy that restarts.
-func checkBriefRefusalCostsNoList(t *testing.T, c *cluster, config *rest.Config) {
+// checkRefusalsCostNoList runs a controller behind a proxy that restarts twice.
+func checkRefusalsCostNoList(t *testing.T, c *cluster, config *rest.Config) {
 	proxy := startProxy(t, config)
 	spy := newSpy(config)
-	defer startController(t, spy).stop()
+	controller := startController(t, spy)
+	defer controller.stop()
 
 	// A Reflector does not resume a new watch that has delivered nothing.
 	for _, value := range []string{"listed", "watched"} {
@@ -106,8 +107,16 @@ func checkBriefRefusalCostsNoList(t *testing.T, c *cluster, config *rest.Config)
 	time.Sleep(2 * time.Second)
 	proxy.start()
 	c.waitForCopies()
+	check.Equal(t, "lists by two informers after a brief refusal", spy.streams.Load()+spy.lists.Load(), 2)
 
-	check.Equal(t, "lists by two informers", spy.streams.Load()+spy.lists.Load(), 2)
+	proxy.stop()
+	controller.waitForLog("connection refused")
+	c.putOriginals(0, 1, "during the outage")
+	c.delete(to, 1, 2)
+	proxy.start()
+	c.waitForCopies()
+	controller.waitForLog("source recovered")
+	check.Equal(t, "lists by two informers after a reported one", spy.streams.Load()+spy.lists.Load(), 2)
 }
 
 // A controller is a call to run.
@@ -144,21 +153,26 @@ func startController(t *testing.T, client corev1client.ConfigMapsGetter) *contro
 	return c
 }
 
-// stopDuringOutage waits for both informers to report a refused connection, and
-// then checks that the controller stops promptly.
-func (c *controller) stopDuringOutage() {
+// waitForLog waits until the latest line that each informer has logged contains text.
+func (c *controller) waitForLog(text string) {
 	c.t.Helper()
 	for _, namespace := range []string{from, to} {
-		// Skip the outages from which the informer has recovered.
-		waitUntil(c.t, "the informer for "+namespace+" reports the outage", func() bool {
+		waitUntil(c.t, "the informer for "+namespace+" logs "+text, func() bool {
 			for _, line := range slices.Backward(c.log.Lines()) {
 				if strings.Contains(line, "informer="+namespace) {
-					return strings.Contains(line, "connection refused")
+					return strings.Contains(line, text)
 				}
 			}
 			return false
 		})
 	}
+}
+
+// stopDuringOutage waits for both informers to report a refused connection, and
+// then checks that the controller stops promptly.
+func (c *controller) stopDuringOutage() {
+	c.t.Helper()
+	c.waitForLog("connection refused")
 
 	start := time.Now()
 	c.stop()
