@@ -111,6 +111,8 @@ func TestDifferencesFromRateLimitingQueue(t *testing.T) {
 	row("NaN item", func(t *testing.T, _ *plainQueue, _ *Queue[string]) {
 		var plain typedqueue.RateLimitingQueue[float64]
 		check.Panics(t, "NaN", func() { plain.Add(math.NaN()) })
+		check.Panics(t, "NaN", func() { plain.Forget(math.NaN()) })
+		check.Panics(t, "NaN", func() { plain.NumRequeues(math.NaN()) })
 		check.Equal(t, "panic of the plain queue's Done", check.PanicValue(func() { plain.Done(math.NaN()) }), nil)
 
 		var q Queue[float64]
