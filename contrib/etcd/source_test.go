@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
@@ -22,6 +23,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/informer"
+	"example.com/typedqueue/internal/check"
 )
 
 // listRevision is the revision of an emptyKV.
@@ -112,6 +114,7 @@ type fakeCluster struct {
 	leaderless atomic.Bool
 	proxyError atomic.Bool // every read gets an error response
 	hangNext   atomic.Bool // the next read goes to a node that never answers
+	hangLists  atomic.Bool // lists get no answer, but other reads do
 	lists      atomic.Int64
 }
 
@@ -120,14 +123,15 @@ func (c *fakeCluster) serve(ctx context.Context, _ string, req, reply any, _ *gr
 	if c.leaderless.Load() {
 		return rpctypes.ErrGRPCNoLeader
 	}
-	if c.hangNext.Swap(false) {
+	isList := !req.(*etcdserverpb.RangeRequest).CountOnly
+	if c.hangNext.Swap(false) || isList && c.hangLists.Load() {
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	if c.proxyError.Load() {
 		return status.Error(codes.Unavailable, "no healthy upstream")
 	}
-	if !req.(*etcdserverpb.RangeRequest).CountOnly {
+	if isList {
 		c.lists.Add(1)
 	}
 	reply.(*etcdserverpb.RangeResponse).Header = &etcdserverpb.ResponseHeader{Revision: listRevision}
@@ -174,20 +178,65 @@ func controllerInformer(client *clientv3.Client) *stringInformer {
 	return newTestController(client).Objects
 }
 
-// startInformer runs an informer of c until the test ends. It returns once the
-// informer is watching, with a channel for the errors that OnError receives.
-func (c *fakeCluster) startInformer(t *testing.T, create func(*clientv3.Client) *stringInformer) <-chan error {
-	var w stubWatcher
-	failures := make(chan error, 100)
-	inf := create(c.newClient(t, &w))
-	inf.Logger = slog.New(slog.DiscardHandler)
-	inf.OnError = func(err error) { failures <- err }
+// A testInformer is an informer of a fakeCluster, with what it has reported.
+type testInformer struct {
+	*stringInformer
+	watcher  stubWatcher
+	log      check.LogRecorder
+	failures chan error // the errors that OnError has received
+}
 
+func (c *fakeCluster) newInformer(t *testing.T, create func(*clientv3.Client) *stringInformer) *testInformer {
+	inf := &testInformer{failures: make(chan error, 100)}
+	inf.stringInformer = create(c.newClient(t, &inf.watcher))
+	inf.Logger = inf.log.Logger()
+	inf.OnError = func(err error) { inf.failures <- err }
+	return inf
+}
+
+// start runs inf until stop is called or the test ends.
+func (inf *testInformer) start(t *testing.T) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { inf.Run(t.Context()) })
-	t.Cleanup(wg.Wait)
-	w.send(clientv3.WatchResponse{Created: true}, listRevision)
-	return failures
+	wg.Go(func() { inf.Run(ctx) })
+
+	stop = func() {
+		cancel()
+		wg.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}
+
+// confirmWatch confirms the latest watch, as etcd does.
+func (inf *testInformer) confirmWatch() {
+	inf.watcher.send(clientv3.WatchResponse{Created: true}, listRevision)
+}
+
+// put sends the creation of key to the latest watch, and checks that it is stored.
+func (inf *testInformer) put(t *testing.T, key string) {
+	t.Helper()
+	const revision = listRevision + 1
+	kv := &mvccpb.KeyValue{Key: []byte("/orders/" + key), CreateRevision: revision, ModRevision: revision, Version: 1}
+	inf.watcher.send(clientv3.WatchResponse{Events: []*clientv3.Event{{Kv: kv}}}, revision)
+
+	if _, ok := inf.Store().Get(key); !ok {
+		t.Errorf("the Store lacks %q", key)
+	}
+}
+
+// logged returns the number of log messages that contain text.
+func (inf *testInformer) logged(text string) int {
+	return strings.Count(strings.Join(inf.log.Lines(), "\n"), text)
+}
+
+// startInformer runs an informer of c until the test ends. It returns once the
+// informer is watching.
+func (c *fakeCluster) startInformer(t *testing.T, create func(*clientv3.Client) *stringInformer) *testInformer {
+	inf := c.newInformer(t, create)
+	inf.start(t)
+	inf.confirmWatch()
+	return inf
 }
 
 // forEachOutageStart runs f in a bubble for outages that begin at every second
@@ -201,7 +250,7 @@ func forEachOutageStart(t *testing.T, f func(t *testing.T, start time.Duration))
 func TestSourceReportsOutageWithinAMinute(t *testing.T) {
 	forEachOutageStart(t, func(t *testing.T, start time.Duration) {
 		var c fakeCluster
-		failures := c.startInformer(t, standaloneInformer)
+		failures := c.startInformer(t, standaloneInformer).failures
 		time.Sleep(start)
 		c.loseLeader(time.Minute)
 
@@ -217,7 +266,7 @@ func TestSourceReportsOutageWithinAMinute(t *testing.T) {
 func TestErrorResponsesAreAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c fakeCluster
-		failures := c.startInformer(t, standaloneInformer)
+		failures := c.startInformer(t, standaloneInformer).failures
 		failFor := func(d time.Duration) {
 			c.proxyError.Store(true)
 			time.Sleep(d)
@@ -243,7 +292,7 @@ func TestErrorResponsesAreAnOutage(t *testing.T) {
 func TestOneHungNodeIsNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c fakeCluster
-		failures := c.startInformer(t, standaloneInformer)
+		failures := c.startInformer(t, standaloneInformer).failures
 		c.hangNext.Store(true)
 		time.Sleep(5 * time.Minute)
 
@@ -253,10 +302,10 @@ func TestOneHungNodeIsNoOutage(t *testing.T) {
 	})
 }
 
-func TestBriefOutageCostsNoList(t *testing.T) {
+func TestBriefOutageIsNotReported(t *testing.T) {
 	forEachOutageStart(t, func(t *testing.T, start time.Duration) {
 		var c fakeCluster
-		failures := c.startInformer(t, standaloneInformer)
+		failures := c.startInformer(t, standaloneInformer).failures
 		time.Sleep(start)
 		c.loseLeader(30 * time.Second)
 		time.Sleep(5 * time.Minute)
@@ -267,37 +316,99 @@ func TestBriefOutageCostsNoList(t *testing.T) {
 	})
 }
 
-func TestListsAfterOutageAreSpreadOut(t *testing.T) {
-	outages := map[string]func(*fakeCluster) *atomic.Bool{
-		"no leader":       func(c *fakeCluster) *atomic.Bool { return &c.leaderless },
-		"error responses": func(c *fakeCluster) *atomic.Bool { return &c.proxyError },
-	}
-	for name, outage := range outages {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				const replicas = 100
-				var c fakeCluster
-				for range replicas {
-					c.startInformer(t, standaloneInformer)
-				}
-				outage(&c).Store(true)
-				time.Sleep(80 * time.Second)
-				c.lists.Store(0)
-				outage(&c).Store(false)
+// forEachOutage runs f in a bubble for each way in which a cluster can fail. The
+// cluster is out of service while down is set.
+func forEachOutage(t *testing.T, f func(t *testing.T, c *fakeCluster, down *atomic.Bool)) {
+	check.Bubble(t, "no leader", func(t *testing.T) {
+		var c fakeCluster
+		f(t, &c, &c.leaderless)
+	})
+	check.Bubble(t, "error responses", func(t *testing.T) {
+		var c fakeCluster
+		f(t, &c, &c.proxyError)
+	})
+}
 
-				var total int64
-				for second := range 21 {
-					time.Sleep(time.Second)
-					lists := c.lists.Swap(0)
-					if lists > replicas/4 { // five are expected
-						t.Errorf("%d lists in second %d, want at most %d", lists, second, replicas/4)
-					}
-					total += lists
-				}
-				if total != replicas {
-					t.Errorf("%d lists in all, want %d", total, replicas)
-				}
-			})
+func TestLongOutageIsReportedEveryMinuteAndCostsNoList(t *testing.T) {
+	forEachOutage(t, func(t *testing.T, c *fakeCluster, down *atomic.Bool) {
+		inf := c.startInformer(t, standaloneInformer)
+		down.Store(true)
+		check.Advance(10 * time.Minute)
+		check.Between(t, "calls of OnError", len(inf.failures), 10, 12)
+		check.Equal(t, "failures logged", inf.logged("source is failing"), len(inf.failures))
+		check.Equal(t, "recoveries logged during the outage", inf.logged("source recovered"), 0)
+
+		down.Store(false)
+		inf.put(t, "new")
+		check.Advance(probeInterval + requestTimeout)
+		check.Equal(t, "recoveries logged", inf.logged("source recovered"), 1)
+		check.Equal(t, "lists", c.lists.Load(), 1)
+	})
+}
+
+func TestOutageBeforeInitialListIsReportedEveryMinute(t *testing.T) {
+	forEachOutage(t, func(t *testing.T, c *fakeCluster, down *atomic.Bool) {
+		down.Store(true)
+		inf := c.newInformer(t, standaloneInformer)
+		inf.start(t)
+		check.Advance(requestTimeout)
+		check.Between(t, "calls of OnError at first", len(inf.failures), 1, 2)
+
+		check.Advance(5 * time.Minute) // for the Informer's backoff to reach its limit
+		before := len(inf.log.Lines())
+		check.Advance(10 * time.Minute)
+		check.Between(t, "lines logged in ten minutes", len(inf.log.Lines())-before, 9, 15)
+	})
+}
+
+func TestSuccessfulProbeIsNoRecoveryFromFailedList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c fakeCluster
+		c.hangLists.Store(true)
+		inf := c.newInformer(t, standaloneInformer)
+		inf.start(t)
+		check.Advance(3 * pageTimeout)
+
+		check.Equal(t, "calls of OnError", len(inf.failures), 2)
+		check.Equal(t, "recoveries logged", inf.logged("source recovered"), 0)
+	})
+}
+
+func TestSlowOnErrorDelaysNoEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c fakeCluster
+		inf := c.newInformer(t, standaloneInformer)
+		inf.OnError = func(err error) {
+			inf.failures <- err
+			<-t.Context().Done()
+		}
+		inf.start(t)
+		inf.confirmWatch()
+		c.loseLeader(time.Minute)
+		check.Equal(t, "calls of OnError", len(inf.failures), 1)
+
+		inf.put(t, "during OnError")
+
+		inf.watcher.send(clientv3.WatchResponse{CompactRevision: listRevision}, listRevision)
+		check.Equal(t, "lists after a compaction", c.lists.Load(), 2)
+		inf.put(t, "after the compaction")
+	})
+}
+
+func TestSourceStopsAtOnceDuringOutage(t *testing.T) {
+	for outage := time.Duration(0); outage < 70*time.Second; outage += 2500 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			var c fakeCluster
+			inf := c.newInformer(t, standaloneInformer)
+			stop := inf.start(t)
+			inf.confirmWatch()
+			c.leaderless.Store(true)
+			check.Advance(outage)
+
+			logged := inf.log.Lines()
+			stop()
+			check.Equal(t, "time at which Run returned", check.Elapsed(), outage)
+			check.Equal(t, "log", inf.log.Lines(), logged)
 		})
 	}
 }
@@ -305,7 +416,7 @@ func TestListsAfterOutageAreSpreadOut(t *testing.T) {
 func TestControllerWatchOutlastsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c fakeCluster
-		failures := c.startInformer(t, controllerInformer)
+		failures := c.startInformer(t, controllerInformer).failures
 		c.loseLeader(10 * time.Minute)
 		time.Sleep(time.Minute)
 

@@ -127,7 +127,7 @@ func TestSourceRecoversFromSilentConnection(t *testing.T) {
 }
 
 // The outages share one test because each takes most of a minute to report.
-func TestSourceReportsOnlyLastingOutages(t *testing.T) {
+func TestSourceReportsLastingOutagesWithoutListing(t *testing.T) {
 	t.Parallel()
 	nodes := startNodes(t)
 	c := &cluster{t: t, client: dial(t, nodes[1].addr())}
@@ -138,7 +138,7 @@ func TestSourceReportsOnlyLastingOutages(t *testing.T) {
 	unreachable := startMirror(t, dial(t, network.addr()))
 	leaderless := startMirror(t, dial(t, nodes[0].addr()))
 	healthy := startMirror(t, c.client)
-	mirrors := []*mirror{unreachable, leaderless, healthy}
+	mirrors := map[string]*mirror{"unreachable": unreachable, "leaderless": leaderless, "healthy": healthy}
 	for _, m := range mirrors {
 		m.waitInSync(c)
 	}
@@ -155,13 +155,15 @@ func TestSourceReportsOnlyLastingOutages(t *testing.T) {
 	c.putObjects(1, "missed")
 	network.connect(nodes[1].addr())
 	nodes[0].connect()
-	for _, m := range mirrors {
+	for name, m := range mirrors {
 		m.waitInSync(c)
+		if got := m.lists.Load(); got != 1 {
+			t.Errorf("lists of the %s mirror = %d, want 1", name, got)
+		}
 	}
+	unreachable.log.waitFor("source recovered")
+	leaderless.log.waitFor("source recovered")
 	healthy.log.checkNoWarnings()
-	if got := healthy.lists.Load(); got != 1 {
-		t.Errorf("lists after an election = %d, want 1", got)
-	}
 }
 
 func TestHandlersSeeLastValueOfDeletedObject(t *testing.T) {
