@@ -3,16 +3,17 @@
 //
 //	server ──▶ source ──▶ Informer ──▶ RateLimitingQueue ──▶ workers ──▶ mirror
 //
-// The server numbers its changes with revisions, starting at 1, and answers two
-// requests in JSON:
+// The server's revision starts at 0 and counts its changes. The server must answer
+// two requests in JSON:
 //
 //	GET /users          a list: all users, and the current revision
 //	GET /users?after=7  a watch: an endless stream of the events after revision
-//	                    7, or 410 Gone if the server no longer has them all
+//	                    7, or 410 Gone if the server no longer has them all or
+//	                    has not reached 7, as after a restore from a backup
 //
-// A user who is deleted while the program is not running, or just before it
-// stops, stays in the mirror. To remove those too, list the mirror with a second
-// Informer, as ../controller does.
+// A deletion that has not succeeded when the program stops is lost, as is one that
+// happens while it is not running: the user stays in the mirror. To remove those
+// too, list the mirror with a second Informer, as ../controller does.
 package main
 
 import (
@@ -43,9 +44,10 @@ const (
 	reconcileTimeout = time.Minute
 	listTimeout      = time.Minute
 	watchTimeout     = 2 * time.Minute // also how long a dead connection can go unnoticed
+	minHealthyWatch  = 5 * time.Second // how long a watch must stay open to count as working
 
 	// The pause before a watch is resumed doubles within these bounds.
-	minPause = time.Second
+	minPause = 500 * time.Millisecond
 	maxPause = 30 * time.Second
 )
 
@@ -150,7 +152,7 @@ func (c controller) reconcile(ctx context.Context, name string) (err error) {
 
 // A userList is the response to a list.
 type userList struct {
-	Revision int64
+	Revision *int64 // nil if the response has none
 	Users    []user
 }
 
@@ -179,9 +181,8 @@ func (s source) listAndWatch(ctx context.Context, sink informer.Sink[user]) erro
 	}
 	sink.Replace(list.Users) // also reports the deletions that no watch saw
 
-	revision, pause := list.Revision, minPause
+	revision, pause := *list.Revision, minPause
 	for {
-		start := time.Now()
 		revision, err = s.watch(ctx, revision, sink)
 		switch {
 		case ctx.Err() != nil:
@@ -189,14 +190,12 @@ func (s source) listAndWatch(ctx context.Context, sink informer.Sink[user]) erro
 		case errors.Is(err, errExpired):
 			return err // only a new list can catch up
 		case err != nil:
-			// The Informer sees only the errors that are returned.
-			slog.Warn("watch failed; will resume", "revision", revision, "err", err)
-		}
-
-		// Back off for as long as watches end quickly, even if they are accepted.
-		if time.Since(start) > maxPause {
+			// Returning would make every client list when the server is struggling.
+			informer.Report(ctx, fmt.Errorf("watch failed at revision %d: %w", revision, err))
+		default:
 			pause = minPause
 		}
+
 		select {
 		case <-time.After(jitter(pause)):
 		case <-ctx.Done():
@@ -223,14 +222,14 @@ func (s source) list(ctx context.Context) (userList, error) {
 	if err := json.NewDecoder(body).Decode(&list); err != nil {
 		return userList{}, err
 	}
-	if list.Revision == 0 {
+	if list.Revision == nil {
 		return userList{}, errors.New("the response has no revision")
 	}
 	return list, nil
 }
 
 // watch passes the events after revision to sink, and returns the revision to
-// resume from. Its error is nil if the watch was accepted and then timed out.
+// resume from. Its error is nil if the stream ended after minHealthyWatch or more.
 func (s source) watch(ctx context.Context, revision int64, sink informer.Sink[user]) (int64, error) {
 	// A dead connection can look like a quiet one, so trust none for long.
 	ctx, cancel := context.WithTimeout(ctx, jitter(watchTimeout))
@@ -242,14 +241,19 @@ func (s source) watch(ctx context.Context, revision int64, sink informer.Sink[us
 	}
 	defer body.Close()
 
+	// A failing server may accept each watch and end it at once, so wait before
+	// reporting that it works.
+	healthy := time.AfterFunc(minHealthyWatch, func() { informer.Report(ctx, nil) })
+	defer healthy.Stop()
+
 	events := json.NewDecoder(body)
 	for {
 		// A bad event is never skipped. If it was only truncated, the next watch
 		// delivers it whole; otherwise watches fail until its revision expires.
 		var e event
 		if err := events.Decode(&e); err != nil {
-			if ctx.Err() != nil {
-				return revision, nil
+			if wasHealthy := !healthy.Stop(); wasHealthy {
+				return revision, nil // if the error persists, the next watch returns it
 			}
 			return revision, err
 		}

@@ -76,6 +76,37 @@ func TestExpiredRevisionCausesOneList(t *testing.T) {
 	})
 }
 
+func TestRestoredServerCausesOneList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.server.put(user{Name: "bob", Team: "red"})
+		f.start()
+
+		restored := newServer() // from a backup that was made before bob joined
+		restored.put(user{Name: "ann", Team: "red"})
+		f.outage.Store(new(http.HandlerFunc(restored.ServeHTTP)))
+		f.server.breakWatches()
+		check.Advance(30 * time.Second)
+
+		check.Equal(t, "requests", f.requests.all(), []string{list, watch + "2", watch + "2", list, watch + "1"})
+		check.Equal(t, "deletions of bob", f.writes.count("delete bob"), 1)
+	})
+}
+
+func TestEmptyServerSyncs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.server = newServer()
+		f.start()
+		f.server.put(user{Name: "bob", Team: "red"})
+		synctest.Wait()
+
+		check.Equal(t, "requests", f.requests.all(), []string{list, watch + "0"})
+		check.Equal(t, "writes", f.writes.all(), []string{"put bob red"})
+		check.Equal(t, "log", f.log.Lines(), nil)
+	})
+}
+
 func TestDeletionThatWatchMissedReachesMirror(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -93,6 +124,8 @@ func TestDeletionThatWatchMissedReachesMirror(t *testing.T) {
 func TestOutageIsLoggedAndCostsFewRequests(t *testing.T) {
 	outages := map[string]http.HandlerFunc{
 		"error status":      unavailable,
+		"bad request":       respondStatus(http.StatusBadRequest),
+		"gateway timeout":   respondStatus(http.StatusGatewayTimeout),
 		"no response":       hang,
 		"empty response":    respond(""),
 		"truncated event":   respond(`{"Revision": 2, "Type": "delete", "User": {"Name": "ann"`),
@@ -109,11 +142,70 @@ func TestOutageIsLoggedAndCostsFewRequests(t *testing.T) {
 			f.server.put(user{Name: "bob", Team: "red"})
 			check.Advance(10 * time.Minute)
 			check.Between(t, "failures logged", f.logged("watch failed"), 5, 50)
+			check.Between(t, "watches", f.requests.count(watch+"1"), 5, 50)
+			check.Equal(t, "recoveries logged during the outage", f.logged("source recovered"), 0)
 
 			f.outage.Store(nil)
-			check.Advance(watchTimeout + maxPause)
+			check.Advance(watchTimeout + maxPause + minHealthyWatch)
+			check.Equal(t, "recoveries logged", f.logged("source recovered"), 1)
 			check.Equal(t, "lists", f.requests.count(list), 1)
 			check.Equal(t, "writes", f.writes.all(), []string{"put ann red", "put bob red"})
+		})
+	}
+}
+
+func TestRecoveryIsLoggedWhileWatchIsOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+
+		f.server.breakWatches()
+		check.Advance(minPause + minHealthyWatch)
+
+		check.Equal(t, "failures logged", f.logged("source is failing"), 1)
+		check.Equal(t, "recoveries logged", f.logged("source recovered"), 1)
+	})
+}
+
+func TestWatchThatProxyEndsIsResumedPromptlyAndQuietly(t *testing.T) {
+	tests := map[string]struct{ busy, cut bool }{
+		"quiet watch is closed": {},
+		"quiet watch is cut":    {cut: true},
+		"busy watch is closed":  {busy: true},
+		"busy watch is cut":     {busy: true, cut: true},
+	}
+	for name, test := range tests {
+		check.Bubble(t, name, func(t *testing.T) {
+			const proxyTimeout = 15 * time.Second
+			f := newFixture(t)
+			var starts recorder[time.Time]
+			proxy := http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				if req.URL.String() == list {
+					f.server.ServeHTTP(w, req)
+					return
+				}
+
+				starts.add(time.Now())
+				if test.busy {
+					f.server.put(user{Name: "bob", Team: time.Now().String()})
+				}
+				ctx, cancel := context.WithTimeout(req.Context(), proxyTimeout)
+				defer cancel()
+				f.server.ServeHTTP(w, req.WithContext(ctx))
+				if test.cut {
+					panic(http.ErrAbortHandler)
+				}
+			})
+			f.outage.Store(&proxy)
+			f.start()
+			check.Advance(10 * time.Minute)
+
+			at := starts.all()
+			check.Between(t, "watches", len(at), 38, 40)
+			for i := 1; i < len(at); i++ {
+				check.Between(t, "pause", at[i].Sub(at[i-1])-proxyTimeout, 0, time.Second)
+			}
+			check.Equal(t, "log", f.log.Lines(), nil)
 		})
 	}
 }
@@ -177,6 +269,8 @@ func TestBadListDeletesNothing(t *testing.T) {
 		"no response":  hang,
 		"empty":        respond(""),
 		"truncated":    respond(`{"Revision": 1, "Users": [{"Name": "bob", "Team": "red"}`),
+		"empty object": respond(`{}`),
+		"null":         respond(`null`),
 		"not a list":   respond(`{"Error": "overloaded"}`),
 	}
 	for name, badList := range badLists {
@@ -313,6 +407,10 @@ func unavailable(w http.ResponseWriter, _ *http.Request) {
 
 func hang(_ http.ResponseWriter, req *http.Request) {
 	<-req.Context().Done()
+}
+
+func respondStatus(code int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
 func respond(body string) http.HandlerFunc {

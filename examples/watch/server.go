@@ -132,7 +132,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	s.mu.Lock()
-	list := userList{Revision: int64(len(s.events)), Users: s.users.List()}
+	list := userList{Revision: new(int64(len(s.events))), Users: s.users.List()}
 	s.mu.Unlock()
 	json.NewEncoder(w).Encode(list)
 }
