@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -121,6 +122,15 @@ func needsLeader(req any) bool {
 	default:
 		return false
 	}
+}
+
+// connected reports whether client has a connection to any node.
+func connected(client *clientv3.Client) bool {
+	conn := client.ActiveConnection()
+	if conn == nil {
+		return true // the server is embedded in this process
+	}
+	return conn.GetState() == connectivity.Ready
 }
 
 // ping waits up to timeout for etcd to respond to a request for key. Any

@@ -346,6 +346,25 @@ func TestLongOutageIsReportedEveryMinuteAndCostsNoList(t *testing.T) {
 	})
 }
 
+// When nodes stop one by one, the last loses its leader and ends the watch. The
+// next watch then finds no node that could confirm it.
+func TestWatchThatWaitsForConnectionCostsNoList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c fakeCluster // its clients never have a connection
+		inf := c.startInformer(t, standaloneInformer)
+		c.leaderless.Store(true)
+		noLeader := clientv3.WatchResponse{Canceled: true, CancelReason: rpctypes.ErrNoLeader.Error()}
+		inf.watcher.send(noLeader, listRevision)
+		c.loseLeader(10 * time.Minute)
+
+		check.Advance(time.Second)
+		inf.confirmWatch()
+		inf.put(t, "new")
+		check.Equal(t, "watches", len(inf.watcher.starts), 2)
+		check.Equal(t, "lists", c.lists.Load(), 1)
+	})
+}
+
 func TestOutageBeforeInitialListIsReportedEveryMinute(t *testing.T) {
 	forEachOutage(t, func(t *testing.T, c *fakeCluster, down *atomic.Bool) {
 		down.Store(true)
