@@ -43,7 +43,7 @@ const (
 
 	reconcileTimeout = time.Minute
 	listTimeout      = time.Minute
-	watchTimeout     = 2 * time.Minute // also how long a dead connection can go unnoticed
+	watchTimeout     = 2 * time.Minute // replaces a dead connection, but does not report it
 	minHealthyWatch  = 5 * time.Second // how long a watch must stay open to count as working
 
 	// The pause before a watch is resumed doubles within these bounds.
