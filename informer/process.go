@@ -14,6 +14,9 @@ import (
 func (inf *Informer[K, V]) processLoop(ctx context.Context, fifo *typedqueue.DeltaFIFO[K, V]) {
 	for inf.processUntilResync(ctx, fifo) {
 		inf.processBacklog(ctx, fifo) // Resync skips the keys that are pending
+		if ctx.Err() != nil {
+			return // without going through a large Store first
+		}
 		fifo.Resync()
 
 		// If the next period began now, slow handlers would never be idle, and the

@@ -252,8 +252,10 @@ func (s source) watch(ctx context.Context, revision int64, sink informer.Sink[us
 		// delivers it whole; otherwise watches fail until its revision expires.
 		var e event
 		if err := events.Decode(&e); err != nil {
-			if wasHealthy := !healthy.Stop(); wasHealthy {
-				return revision, nil // if the error persists, the next watch returns it
+			_, badSyntax := errors.AsType[*json.SyntaxError](err)
+			_, badType := errors.AsType[*json.UnmarshalTypeError](err)
+			if wasHealthy := !healthy.Stop(); wasHealthy && !badSyntax && !badType {
+				return revision, nil // the stream has ended, or a proxy has cut it
 			}
 			return revision, err
 		}

@@ -154,6 +154,30 @@ func TestOutageIsLoggedAndCostsFewRequests(t *testing.T) {
 	}
 }
 
+func TestBadEventIsLoggedHoweverLateItComes(t *testing.T) {
+	events := map[string]string{"bad syntax": "<html>", "bad type": `{"Revision": "2"}`}
+	for name, event := range events {
+		check.Bubble(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			f.start()
+			check.Advance(time.Minute)
+
+			f.outage.Store(new(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				http.NewResponseController(w).Flush()
+				select {
+				case <-time.After(2 * minHealthyWatch):
+					io.WriteString(w, event)
+				case <-req.Context().Done():
+				}
+			})))
+			f.server.breakWatches()
+			check.Advance(10 * time.Minute)
+
+			check.Between(t, "failures logged", f.logged("watch failed"), 5, 50)
+		})
+	}
+}
+
 func TestRecoveryIsLoggedWhileWatchIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
