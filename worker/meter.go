@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"example.com/typedqueue"
-	"example.com/typedqueue/internal/container"
 )
 
 // A Meter is a [typedqueue.Metrics] that turns the events of a plain queue into
@@ -25,10 +24,9 @@ type Meter[T comparable] struct {
 	// attempt took. The rules for OnGet apply.
 	OnDone func(item T, worked time.Duration)
 
-	mu        sync.Mutex                         // guards the fields below
-	stats     Stats                              // except for the durations
-	addedAt   container.ShrinkingMap[T, instant] // of the dirty items
-	startedAt container.ShrinkingMap[T, instant] // of the attempts in flight
+	mu        sync.Mutex // guards the fields below
+	stats     Stats      // except for the durations
+	stopwatch stopwatch[T]
 }
 
 // NewMeter sets q.Metrics to a new Meter and returns it. It must be called before
@@ -51,9 +49,8 @@ func NewMeter[T comparable](q *typedqueue.Queue[T]) *Meter[T] {
 	return m
 }
 
-// Stats returns the queue's gauges and counters, in time proportional to the
-// number of attempts in flight. It sets Ready, Processing, Adds, Completed,
-// Retries, LongestProcessing and UnfinishedWork.
+// Stats returns the queue's gauges and counters, in O(1) time. It sets Ready,
+// Processing, Adds, Completed, Retries, LongestProcessing and UnfinishedWork.
 //
 // They follow client-go's definitions: Ready includes the items that were added
 // during their attempt, and Retries includes every call to AddAfter. A plain queue
@@ -64,12 +61,7 @@ func (m *Meter[T]) Stats() Stats {
 	defer m.mu.Unlock()
 
 	s := m.stats
-	t := now()
-	for _, start := range m.startedAt.Map() {
-		age := start.until(t)
-		s.LongestProcessing = max(s.LongestProcessing, age)
-		s.UnfinishedWork += age
-	}
+	s.LongestProcessing, s.UnfinishedWork = m.stopwatch.ages()
 	return s
 }
 
@@ -80,7 +72,7 @@ func (m *Meter[T]) Added(item T) {
 
 	m.stats.Adds++
 	m.stats.Ready++
-	m.addedAt.Set(item, now())
+	m.stopwatch.startWait(item)
 }
 
 // Started implements [typedqueue.Metrics].
@@ -95,13 +87,13 @@ func (m *Meter[T]) start(item T) (waited time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	t := now()
-	waited = m.addedAt.Get(item).until(t)
-	m.addedAt.Delete(item)
-	m.startedAt.Set(item, t)
 	m.stats.Ready--
 	m.stats.Processing++
-	return waited
+
+	// If queues share m, another may be processing the same item. The new attempt
+	// then replaces the old one, which could otherwise never be removed.
+	m.stopwatch.endAttempt(item)
+	return m.stopwatch.startAttempt(item)
 }
 
 // Finished implements [typedqueue.Metrics].
@@ -116,11 +108,9 @@ func (m *Meter[T]) finish(item T) (worked time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	worked = m.startedAt.Get(item).until(now())
-	m.startedAt.Delete(item)
 	m.stats.Processing--
 	m.stats.Completed++
-	return worked
+	return m.stopwatch.endAttempt(item)
 }
 
 // Retried implements [typedqueue.Metrics].

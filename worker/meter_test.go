@@ -2,10 +2,12 @@ package worker
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/internal/check"
@@ -84,6 +86,67 @@ func TestMeterMeasuresTime(t *testing.T) {
 	})
 }
 
+func TestMeterReportsAgesWhenAttemptsEndOutOfOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q typedqueue.Queue[int]
+		meter := NewMeter(&q)
+
+		// Each item is the age of its attempt, in seconds, after this loop.
+		for _, item := range []int{5, 4, 3, 2, 1} {
+			q.Add(item)
+			q.Get()
+			time.Sleep(time.Second)
+		}
+
+		steps := []struct {
+			done         int
+			longest, sum time.Duration // in seconds
+		}{
+			{done: 4, longest: 5, sum: 5 + 3 + 2 + 1},
+			{done: 5, longest: 3, sum: 3 + 2 + 1},
+			{done: 1, longest: 3, sum: 3 + 2},
+			{done: 3, longest: 2, sum: 2},
+			{done: 2, longest: 0, sum: 0},
+		}
+		for _, step := range steps {
+			q.Done(step.done)
+			s, after := meter.Stats(), fmt.Sprintf(" after Done(%d)", step.done)
+			check.Equal(t, "LongestProcessing"+after, s.LongestProcessing, step.longest*time.Second)
+			check.Equal(t, "UnfinishedWork"+after, s.UnfinishedWork, step.sum*time.Second)
+		}
+	})
+}
+
+func TestSharedMeterCountsOverlappingAttemptsOnOneItem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var meter Meter[string]
+		queues := []*typedqueue.Queue[string]{{Metrics: &meter}, {Metrics: &meter}}
+		for _, q := range queues {
+			q.Add("a")
+			q.Get()
+		}
+		time.Sleep(time.Second)
+		for _, q := range queues {
+			q.Done("a")
+		}
+		check.Equal(t, "Stats when idle", meter.Stats(), Stats{Adds: 2, Completed: 2})
+	})
+}
+
+func TestMeterDoesNotRetainFinishedItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type payload [64]byte
+		var meter Meter[*payload]
+		item := new(payload)
+		meter.Added(item)
+		meter.Started(item)
+		meter.Finished(item)
+
+		checkGarbageCollected(t, weak.Make(item))
+		runtime.KeepAlive(&meter)
+	})
+}
+
 func TestMeterCallbacksSeeTheirEventInStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q typedqueue.Queue[string]
@@ -137,7 +200,6 @@ func TestMeterAgreesWithQueueUnderConcurrentUse(t *testing.T) {
 		want.Completed += n
 	}
 	check.Equal(t, "Stats after the drain", meter.Stats(), want)
-	check.Equal(t, "items remembered", meter.addedAt.Len()+meter.startedAt.Len(), 0)
 }
 
 func TestNewMeterPanicsOnInvalidQueue(t *testing.T) {
