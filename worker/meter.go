@@ -14,14 +14,16 @@ import (
 // [NewMeter] returns a Meter that is attached to a queue; the zero value waits for
 // its methods to be called. A Meter is safe for concurrent use, but its fields
 // must be set before the queue is used.
+//
+// Unlike the hooks of a [Queue], OnGet and OnDone are called with the plain queue
+// locked, so they must not use that queue or panic. They may call Stats.
 type Meter[T comparable] struct {
 	// OnGet, if non-nil, is called when an attempt starts, with the time since
-	// the item became dirty. It is called with the plain queue locked, so it must
-	// not use the queue or panic. It may call Stats.
+	// the item became dirty.
 	OnGet func(item T, waited time.Duration)
 
 	// OnDone, if non-nil, is called when an attempt ends, with the time that the
-	// attempt took. The rules for OnGet apply.
+	// attempt took.
 	OnDone func(item T, worked time.Duration)
 
 	mu        sync.Mutex // guards the fields below
