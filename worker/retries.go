@@ -23,8 +23,9 @@ type retries[T comparable] struct {
 }
 
 // AddRateLimited records a failure of item and adds it again after a backoff.
-// As in client-go, whichever addition is due first wins, so an Add since Get
-// ends the backoff. The failure is remembered until Forget or Cancel is called.
+// Whichever addition is due first wins, so an Add since Get ends the backoff.
+// Unlike in client-go, no separate retry follows. The failure is remembered until
+// Forget or Cancel is called.
 //
 // During its backoff the item is called held. Unlike a scheduled item it is
 // dirty, so it counts toward Capacity, and WaitIdle and Drain wait for it.
@@ -128,20 +129,20 @@ func (h history) empty() bool {
 	return h.failures == 0 && h.postponements == 0
 }
 
-// The nominal backoff of a queue that has no Limiter.
+// The backoff of a queue that has no Limiter, before jitter.
 const (
-	defaultBaseBackoff = time.Second
-	defaultMaxBackoff  = time.Minute
+	defaultBaseBackoff = 500 * time.Millisecond
+	defaultMaxBackoff  = 30 * time.Second
 )
 
 // defaultBackoff implements exponential backoff with "equal jitter" (Marc Brooker,
 // Exponential Backoff and Jitter, 2015). jitter is a random number in [0, 1).
 func defaultBackoff(failures int, jitter float64) time.Duration {
-	nominal := defaultMaxBackoff
-	if doublings := failures - 1; defaultBaseBackoff <= nominal>>doublings {
-		nominal = defaultBaseBackoff << doublings
+	backoff := defaultMaxBackoff
+	if doublings := failures - 1; defaultBaseBackoff <= backoff>>doublings {
+		backoff = defaultBaseBackoff << doublings
 	}
-	return nominal - time.Duration(jitter*float64(nominal/2))
+	return backoff + time.Duration(jitter*float64(backoff))
 }
 
 // chargeLimiterLocked returns the backoff after a failure of item. After a

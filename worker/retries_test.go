@@ -44,16 +44,16 @@ func TestFailuresAccumulateBeforeOrAfterDone(t *testing.T) {
 		check.Bubble(t, name+"/default backoff", func(t *testing.T) {
 			q := new(Queue[string])
 			addAndGet(t, q, "a")
-			nominal := time.Second
+			least := 500 * time.Millisecond
 			for i := range 70 { // enough doublings to overflow a Duration
 				start := time.Now()
 				fail(q)
 				q.Get()
-				if got := time.Since(start); got < nominal/2 || got > nominal {
-					t.Errorf("backoff %d = %v, want %v to %v", i+1, got, nominal/2, nominal)
+				if got := time.Since(start); got < least || got > 2*least {
+					t.Errorf("backoff %d = %v, want %v to %v", i+1, got, least, 2*least)
 				}
 				checkFailureCount(t, q, "a", i+1)
-				nominal = min(2*nominal, time.Minute)
+				least = min(2*least, 30*time.Second)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func TestFailuresAccumulateBeforeOrAfterDone(t *testing.T) {
 func TestDefaultBackoffHasUniformJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue[int]
-		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
+		for _, least := range atSeconds(0.5, 1, 2, 4, 8, 16, 30, 30) {
 			start := time.Now()
 			for item := range uniformSampleSize {
 				q.AddRateLimited(item)
@@ -75,8 +75,7 @@ func TestDefaultBackoffHasUniformJitter(t *testing.T) {
 				q.Done(item)
 			}
 
-			nominal := seconds * time.Second
-			checkUniform(t, backoffs, nominal/2, nominal)
+			checkUniform(t, backoffs, least, 2*least)
 		}
 	})
 }
