@@ -173,6 +173,12 @@ func TestBatchResultAppliesToTheRightItems(t *testing.T) {
 			wantFailed: []string{"a"},
 		},
 		{
+			name:       "twice-wrapped ItemErrors",
+			result:     wrapError(wrapError(aFailed)),
+			wantDue:    dueTimes{"a": time.Second},
+			wantFailed: []string{"a"},
+		},
+		{
 			name:       "Terminal around ItemErrors",
 			result:     Terminal(aFailed),
 			wantFailed: []string{"a", "b"},
@@ -235,6 +241,18 @@ func TestBatchResultAppliesToTheRightItems(t *testing.T) {
 			check.Equal(t, "failed items", failed, tt.wantFailed)
 		})
 	}
+}
+
+func TestFailureOfBatchKeepsWrappersOfItsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wrapped := wrapError(errTest)
+		r := newTestRunner("a")
+		r.ProcessBatch = alwaysReturn[[]string](wrapped)
+		r.BatchSize = 1
+		r.MaxAttempts = 1
+
+		check.ErrorIs(t, "RunUntilIdle()", r.RunUntilIdle(t.Context()), wrapped)
+	})
 }
 
 func TestFailureDoesNotWrapErrorsOfOtherItems(t *testing.T) {
@@ -453,6 +471,18 @@ func TestTerminalWithRetryAfterDiscardsOnlyAnItemThatItNames(t *testing.T) {
 			check.Equal(t, "Discarded", r.Queue.Stats().Discarded, tt.wantDiscarded)
 		})
 	}
+}
+
+func TestTerminalWithRetryAfterDiscardsBatchOfOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.ProcessBatch = alwaysReturn[[]string](errors.Join(Terminal(errTest), RetryAfter(time.Minute, nil)))
+		r.BatchSize = 4
+
+		checkIncomplete(t, r.RunUntilIdle(stopAfter(t, time.Hour)), IncompleteError[string]{
+			Failed: []Failure[string]{{Item: "a", Err: errTest, Attempt: 1, Discarded: true}},
+		})
+	})
 }
 
 func TestTerminalWithRetryAfterIsNoFailureOfInterruptedBatch(t *testing.T) {

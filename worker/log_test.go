@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -196,6 +197,7 @@ func TestStoppingRunnerLogsOnlyRealErrors(t *testing.T) {
 		{name: "backend's cancellation", grace: long, result: context.Canceled, wantLog: true},
 		{name: "canceled after grace period", grace: short, result: wrapError(context.Canceled)},
 		{name: "canceled without grace period", result: context.Canceled},
+		{name: "joined cancellations", result: errors.Join(context.Canceled, wrapError(context.Canceled))},
 		{name: "cause of the cancellation", grace: short, result: context.DeadlineExceeded},
 	}
 	for _, tt := range tests {
@@ -240,6 +242,24 @@ func TestTimeoutDuringGracePeriodIsAlwaysLogged(t *testing.T) {
 	})
 }
 
+// Run returns the cause of its context, so only the log can report the Goexit.
+func TestGoexitAfterCancellationIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("a")
+		r.Process = func(ctx context.Context, _ string) error {
+			<-ctx.Done()
+			runtime.Goexit()
+			return nil
+		}
+		log := recordRunnerLog(r)
+
+		runAndStopAfter(t, r, time.Second)
+		check.Equal(t, "log", log.Lines(), []string{
+			`level=ERROR msg="typedqueue: run aborted" err="typedqueue: a callback called runtime.Goexit"`,
+		})
+	})
+}
+
 // Volume.
 
 func TestLogOfOutageIsBoundedAndCountsWhatItSuppresses(t *testing.T) {
@@ -250,7 +270,9 @@ func TestLogOfOutageIsBoundedAndCountsWhatItSuppresses(t *testing.T) {
 		r.Process = alwaysReturn[int](errTest)
 		r.Logger = jsonLogger(&log)
 
-		runAndStopAfter(t, r, 10*time.Minute)
+		// The counts must not wait for the end of the run.
+		go r.Run(t.Context())
+		check.Advance(10 * time.Minute)
 		check.Between(t, "number of log lines", len(log.Lines()), logBurst, 100)
 
 		warnings := 0

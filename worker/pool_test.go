@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,13 +30,14 @@ func TestStoppingRunnerCompletesAttemptInFlight(t *testing.T) {
 		result         error
 		panics         bool
 		wantRemaining  []string
+		wantPostponed  uint64
 		wantIfCanceled []Failure[string]
 		wantIfShutDown []Failure[string]
 	}{
 		{name: "success"},
 		{name: "RequeueAfter", result: RequeueAfter(time.Hour)},
 		{name: "immediate RequeueAfter", result: RequeueAfter(0), wantRemaining: []string{"a"}},
-		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest), wantRemaining: []string{"a"}},
+		{name: "RetryAfter", result: RetryAfter(time.Hour, errTest), wantRemaining: []string{"a"}, wantPostponed: 1},
 		{
 			name:           "ordinary error",
 			result:         errTest,
@@ -72,6 +74,7 @@ func TestStoppingRunnerCompletesAttemptInFlight(t *testing.T) {
 			runAndStopAfter(t, r, time.Second)
 			check.Equal(t, "end of the run", check.Elapsed(), 2*time.Second)
 			checkFailures(t, failures(), tt.wantIfCanceled)
+			check.Equal(t, "Postponed", r.Queue.Stats().Postponed, tt.wantPostponed)
 			check.Equal(t, "Drain", r.Queue.Drain(canceledContext()), tt.wantRemaining)
 		})
 		check.Bubble(t, tt.name+" after ShutDown", func(t *testing.T) {
@@ -83,6 +86,7 @@ func TestStoppingRunnerCompletesAttemptInFlight(t *testing.T) {
 			runUntilShutDown(t, r)
 			check.Equal(t, "end of the run", check.Elapsed(), 2*time.Second)
 			checkFailures(t, failures(), tt.wantIfShutDown)
+			check.Equal(t, "Postponed", r.Queue.Stats().Postponed, tt.wantPostponed)
 			check.Equal(t, "Drain", r.Queue.Drain(canceledContext()), tt.wantRemaining)
 		})
 	}
@@ -559,12 +563,21 @@ func TestGoexitEndsRunAndLosesNoItem(t *testing.T) {
 			r.Process = alwaysReturn[string](errTest)
 			tt.configure(r)
 			q := r.Queue
+			var numOnDone atomic.Uint64
+			onDone := q.OnDone
+			q.OnDone = func(item string, worked time.Duration) {
+				numOnDone.Add(1)
+				if onDone != nil {
+					onDone(item, worked)
+				}
+			}
 			q.AddAll("a", "b")
 
 			if err := r.Run(stopAfter(t, time.Hour)); err != errGoexit {
 				t.Errorf("Run() = %v, want %v", err, errGoexit)
 			}
 			check.Equal(t, "Failing", q.Stats().Failing, tt.wantFailing)
+			check.Equal(t, "calls to OnDone", numOnDone.Load(), q.Stats().Completed)
 
 			// Both items are still there, and nothing else keeps the queue busy.
 			if !q.Cancel("a") {
@@ -578,6 +591,26 @@ func TestGoexitEndsRunAndLosesNoItem(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAbortedRunDoesNotBlameOtherItemsInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner("calls Goexit", "interrupted")
+		r.Workers = 2
+		r.MaxAttempts = 1
+		r.Process = func(ctx context.Context, item string) error {
+			if item == "calls Goexit" {
+				time.Sleep(time.Second)
+				runtime.Goexit()
+			}
+			return blockUntilDone(ctx)
+		}
+
+		checkIncomplete(t, r.RunUntilIdle(t.Context()), IncompleteError[string]{
+			Remaining: []string{"calls Goexit", "interrupted"},
+			Cause:     errGoexit,
+		})
+	})
 }
 
 func TestGoexitInLimiterKeepsUnfinishedItems(t *testing.T) {

@@ -496,6 +496,7 @@ func TestRunWhileCancelsAndWaitsForProduceIfRunEndsEarly(t *testing.T) {
 	for _, tt := range tests {
 		check.Bubble(t, tt.name, func(t *testing.T) {
 			r := newTestRunner[string]()
+			r.GracePeriod = time.Hour // an aborted run must not wait for its items
 			r.Process = func(context.Context, string) error {
 				runtime.Goexit()
 				return nil
@@ -596,6 +597,7 @@ func TestRunWhileDoesNotWaitForGateAfterFailedProduce(t *testing.T) {
 			r := newTestRunner("a")
 			r.Process = alwaysReturn[string](RetryAfter(time.Hour, nil))
 			time.AfterFunc(gateAt, func() { r.Queue.Gate() })
+			go r.Queue.WaitIdle(t.Context()) // the run is not the only waiter
 
 			err := r.RunWhile(stopAfter(t, 2*time.Hour), func(context.Context) error {
 				time.Sleep(time.Second)
@@ -648,10 +650,12 @@ func TestRunWhileLogsFailedProduceAtOnceIfWorkGoesOn(t *testing.T) {
 		items   []string
 		timeout time.Duration
 		pause   bool
+		gate    bool
 		want    []string
 	}{
 		{name: "pause remains", pause: true, timeout: time.Hour, want: []string{line}},
 		{name: "item remains", items: []string{"a", "b"}, timeout: time.Hour, want: []string{line}},
+		{name: "gate remains", gate: true, timeout: time.Hour},
 		{name: "no item remains", items: []string{"a"}, timeout: time.Hour},
 		{name: "run is canceled", items: []string{"a", "b"}, timeout: 14 * time.Second},
 	}
@@ -663,6 +667,9 @@ func TestRunWhileLogsFailedProduceAtOnceIfWorkGoesOn(t *testing.T) {
 			log := recordRunnerLog(r)
 			if tt.pause {
 				r.Queue.Pause()
+			}
+			if tt.gate {
+				r.Queue.Gate()
 			}
 
 			var run sync.WaitGroup
@@ -836,6 +843,27 @@ func TestRunWhileKeepsOnlyTheLatestFailures(t *testing.T) {
 	check.Equal(t, "len(Failed)", len(got.Failed), 10_000)
 	check.Equal(t, "Omitted", got.Omitted, 3)
 	check.Equal(t, "oldest failed item", got.Failed[0].Item, 3)
+}
+
+// Every item is discarded, and then all but the omitted one succeed.
+func TestRunWhileFailsIfOnlyOmittedFailuresRemain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		items := numberedItems(10_001)
+		r := newTestRunner(items...)
+		r.Process = func(context.Context, int) error {
+			if check.Elapsed() == 0 {
+				return Terminal(errTest)
+			}
+			return nil
+		}
+
+		err := r.RunWhile(t.Context(), func(context.Context) error {
+			time.Sleep(time.Minute)
+			r.Queue.AddAll(items[1:]...)
+			return nil
+		})
+		check.Equal[error](t, "RunWhile()", err, &IncompleteError[int]{Omitted: 1})
+	})
 }
 
 func TestIncompleteErrorDescribesAndWrapsItsCauses(t *testing.T) {
