@@ -731,6 +731,23 @@ func TestOutageCostsOneExtraCallPerAttemptFromTheFourth(t *testing.T) {
 	})
 }
 
+// The fourth failure is followed by a probe, which succeeds.
+func TestSuccessfulProbeSplitsTheBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := fakeBackend[[]string]{results: slices.Repeat([]error{errTest}, 4)}
+		r := newTestRunner("a", "b")
+		r.ProcessBatch = backend.call
+		r.BatchSize = 2
+		log := recordRunnerLog(r)
+
+		runToSuccess(t, r)
+		check.Equal(t, "batch sizes", batchSizes(backend.args), []int{2, 2, 2, 2, 1, 1})
+		check.Equal(t, "log after the first two failures", log.Lines()[2:], []string{
+			`level=WARN msg="typedqueue: splitting a failed batch" count=2 err="test error"`,
+		})
+	})
+}
+
 // If each bad item held up its batch, eight of them would fill the queue for good.
 func TestFewBadItemsDoNotBlockProducer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

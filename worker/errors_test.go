@@ -253,6 +253,7 @@ func TestClassifySaysWhatErrorAsksFor(t *testing.T) {
 		{name: "RequeueAfter and error", err: errors.Join(RequeueAfter(time.Hour), errTest)},
 		{name: "Terminal of another run", err: &IncompleteError[string]{Cause: terminal}},
 		{name: "Terminal as a panic value", err: &PanicError{Value: terminal}, want: Outcome{Panicked: true}},
+		{name: "panic between errors", err: errors.Join(errTest, &PanicError{}, errTest), want: Outcome{Panicked: true}},
 	}
 	for _, tt := range tests {
 		check.Bubble(t, tt.name, func(t *testing.T) {

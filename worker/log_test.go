@@ -145,10 +145,10 @@ func TestBatchLogNamesAllItemsOnlyOnDiscard(t *testing.T) {
 
 func TestItemErrorsAreLoggedIndividually(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTestRunner("a", "b", "c")
-		errs := ItemErrors[string]{"a": errTest, "b": errDiskFull}
+		r := newTestRunner("a", "b", "c", "d")
+		errs := ItemErrors[string]{"a": errTest, "b": errDiskFull, "d": redactedError{errTest}}
 		r.ProcessBatch = alwaysReturn[[]string](errs)
-		r.BatchSize = 3
+		r.BatchSize = 4
 		r.MaxAttempts = 1
 		log := recordRunnerLog(r)
 
@@ -156,6 +156,7 @@ func TestItemErrorsAreLoggedIndividually(t *testing.T) {
 		check.Equal(t, "log", log.Lines(), []string{
 			`level=ERROR msg="typedqueue: item discarded" item=a err="test error" attempt=1`,
 			`level=ERROR msg="typedqueue: item discarded" item=b err="disk full" attempt=1`,
+			`level=ERROR msg="typedqueue: item discarded" item=d err=redacted attempt=1`,
 		})
 	})
 }
@@ -224,6 +225,23 @@ func TestStoppingRunnerLogsOnlyRealErrors(t *testing.T) {
 			check.Equal(t, "log", log.Lines(), want)
 		})
 	}
+}
+
+// The call uses the caller's context, so it can fail before its own is canceled.
+func TestCancellationOfCallersContextIsNotLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		r := newTestRunner("a")
+		r.Process = func(context.Context, string) error {
+			cancel()
+			return ctx.Err()
+		}
+		log := recordRunnerLog(r)
+
+		check.ErrorIs(t, "Run()", r.Run(ctx), context.Canceled)
+		check.Equal(t, "log", log.Lines(), nil)
+	})
 }
 
 func TestTimeoutDuringGracePeriodIsAlwaysLogged(t *testing.T) {

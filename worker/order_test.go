@@ -87,11 +87,13 @@ func TestGroupDoesNotStarveIfItsUrgentItemsKeepBeingCanceled(t *testing.T) {
 
 func TestGroupLosesPriorityOfCanceledItem(t *testing.T) {
 	q := Queue[string]{GroupBy: path.Dir}
-	q.AddWithPriority("a/low", -1)
-	q.AddWithPriority("a/high", 1)
-	q.Add("b/1")
-	q.Cancel("a/high")
-	checkDeliveryOrder(t, &q, "b/1", "a/low")
+	for range starvationInterval { // earlier deliveries must make no difference
+		q.AddWithPriority("a/low", -1)
+		q.AddWithPriority("a/high", 1)
+		q.Add("b/1")
+		q.Cancel("a/high")
+		checkDeliveryOrder(t, &q, "b/1", "a/low")
+	}
 }
 
 func TestChangeOvertakesLowPriorityBacklogOfManyGroups(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -330,6 +331,20 @@ func TestRunnerProcessesDirtyItemsAfterShutDown(t *testing.T) {
 	})
 }
 
+func TestShutDownEndsEveryRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRunner[string]()
+		r.Process = alwaysReturn[string](nil)
+		time.AfterFunc(time.Second, r.Queue.ShutDown)
+
+		var runs sync.WaitGroup
+		for range 3 {
+			runs.Go(func() { runUntilShutDown(t, r) })
+		}
+		runs.Wait()
+	})
+}
+
 func TestRunnerWaitsForPauseAfterShutDown(t *testing.T) {
 	stops := map[string]func(*Queue[string]){
 		"ShutDown":          (*Queue[string]).ShutDown,
@@ -447,16 +462,25 @@ func TestErrorIsNoFailureOnceCallersContextIsDone(t *testing.T) {
 }
 
 func TestFailureInFlightCountsAfterDrainHasGivenUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		backend := fakeBackend[string]{latency: time.Minute, results: []error{errTest}}
-		r := newTestRunner("a")
-		r.Process = backend.call
-		failures := recordFailures(r)
-		go r.Queue.Drain(stopAfter(t, time.Second))
+	runs := map[string]func(*testing.T, *Runner[string]){
+		"Run": runUntilShutDown[string],
+		"RunWhile with GracePeriod": func(t *testing.T, r *Runner[string]) {
+			r.GracePeriod = time.Hour
+			check.ErrorIs(t, "RunWhile()", r.RunWhile(t.Context(), blockUntilDone), ErrShutDown)
+		},
+	}
+	for name, run := range runs {
+		check.Bubble(t, name, func(t *testing.T) {
+			backend := fakeBackend[string]{latency: time.Minute, results: []error{errTest}}
+			r := newTestRunner("a")
+			r.Process = backend.call
+			failures := recordFailures(r)
+			go r.Queue.Drain(stopAfter(t, time.Second))
 
-		runUntilShutDown(t, r)
-		checkFailures(t, failures(), []Failure[string]{{Item: "a", Err: errTest, Attempt: 1}})
-	})
+			run(t, r)
+			checkFailures(t, failures(), []Failure[string]{{Item: "a", Err: errTest, Attempt: 1}})
+		})
+	}
 }
 
 func TestCanceledRunDoesNotSuspendPeriodicWorkOfAnother(t *testing.T) {

@@ -497,6 +497,17 @@ func TestRequeueAfterIsDroppedIfItemIsReadySooner(t *testing.T) {
 	})
 }
 
+func TestCancelEndsPeriodicWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue[string]
+		addAndRun(&q, RequeueAfter(time.Minute), "a")
+
+		check.Equal(t, "Cancel()", q.Cancel("a"), true)
+		check.Advance(time.Hour)
+		checkNoDelivery(t, &q)
+	})
+}
+
 func TestRequeueAfterAndAddAfterAreIndependent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := fakeBackend[string]{results: []error{RequeueAfter(time.Second)}}

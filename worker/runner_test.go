@@ -152,6 +152,11 @@ func TestInvalidRunnerPanicsBeforeStarting(t *testing.T) {
 			want:         "negative Runner.MaxAttempts",
 		},
 		{
+			name:         "zero rate",
+			misconfigure: func(r *runner) { r.RateLimit.SetLimit(0) },
+			want:         "never grants a token",
+		},
+		{
 			name:         "zero burst",
 			misconfigure: func(r *runner) { r.RateLimit.SetBurst(0) },
 			want:         "never grants a token",
