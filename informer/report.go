@@ -13,7 +13,7 @@ import (
 //
 // The context must be the Source's, or derived from it. Report does nothing once
 // that call to the Source has returned or been canceled. If the Source was not
-// called by an Informer, Report logs an error to [slog.Default] and ignores nil.
+// called by an Informer, Report logs err to [slog.Default], unless it is nil.
 //
 // Report may be called from any goroutine. Given an error, it blocks until
 // OnError has returned, so OnError must not call it. Given nil, it never waits

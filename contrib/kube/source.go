@@ -95,8 +95,8 @@ type Client[L runtime.Object] interface {
 //
 // The source asks the server to stream each list, unless client is one of
 // client-go's fakes. It falls back to an ordinary list if the server rejects the
-// stream or ends it early. A list that hangs, or an ordinary one that is answered with
-// Retry-After, is not reported until it fails, though the Informer logs its delay.
+// stream or ends it early. A slow ordinary list, or a stream that stalls once accepted,
+// is not reported until it fails, though the Informer logs its delay.
 //
 // The Informer's Transform is applied to each streamed object as it arrives, so
 // that the whole list is never in memory untransformed. As in client-go, it is
