@@ -32,16 +32,13 @@ const (
 	maxLeaderBackoff = 250 * time.Millisecond
 )
 
-// ClientConfig returns a configuration for [clientv3.New] under which the
-// client detects a dead connection, and reconnects after an outage, within
-// seconds. With clientv3's defaults, detecting the failure and reconnecting can
-// each take minutes. The client's own logging is turned off.
+// ClientConfig returns a configuration for [clientv3.New]. Pass it every node of
+// the cluster. The client detects a dead connection, and reconnects after an
+// outage, within seconds instead of minutes. Its own logging is turned off.
 //
-// The client also avoids nodes that have no leader, such as a node that is cut
-// off from its peers. It offers each read, write, lease request and login to one
-// node after another, until a node with a leader accepts it or the context is
-// done. Serializable reads, GetStream, KeepAliveOnce and requests made with
-// [clientv3.WithRequireLeader] are unaffected.
+// The client also avoids nodes that have no leader: it offers each read, write,
+// lease request and login to one node after another, until a node with a leader
+// accepts it or the context is done.
 //
 // The caller may modify the result, for example to set up TLS, but should append
 // to DialOptions instead of replacing them.
