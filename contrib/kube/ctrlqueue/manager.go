@@ -11,11 +11,9 @@ import (
 // WrapManager returns a manager that makes the controllers added to it use
 // [New], overriding their own NewQueue option.
 //
-// There are two exceptions. A controller whose request type is not
-// [reconcile.Request] silently keeps its queue. A custom implementation of
-// [controller.Controller] keeps its queue too, and the manager logs a message.
-//
-// WrapManager panics if mgr is nil.
+// It silently skips a controller whose request type is not [reconcile.Request], so
+// set NewQueue for those. It also skips a custom implementation of
+// [controller.Controller], and logs that. WrapManager panics if mgr is nil.
 func WrapManager(mgr manager.Manager) manager.Manager {
 	if mgr == nil {
 		panic("typedqueue: nil manager")
