@@ -1,0 +1,121 @@
+// Package races checks that concurrent calls to the queues, FIFOs, stores and
+// limiters are atomic. docs/design.md explains the method. For a longer search, run
+//
+//	go test ./internal/races -run Atomic -timeout 0 -rapid.checks 10000
+package races
+
+import (
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// However concurrent calls interleave, their outcome is one that they could have had
+// one at a time, and none deadlocks or misses its wake-up.
+//
+// The properties of the root package say what calls do one at a time. This one needs
+// no model of that, since it compares the code with itself. It tries all the smallest
+// scenarios, and then larger ones that rapid draws.
+func TestPropertyCallsAreAtomic(t *testing.T) {
+	runScheduled(t, subjects(), func(t *testing.T, s *subject) (n tally) {
+		n.checkAll(t, pairScenarios(s))
+		n.checkAll(t, waiterScenarios(s))
+
+		rapid.Check(t, func(rt *rapid.T) {
+			if err := n.check(t, anyScenario(s).Draw(rt, "scenario")); err != nil {
+				rt.Log(err)
+				rt.Fatal("the calls are not atomic") // the same each time, so that rapid can shrink
+			}
+		})
+		return n
+	})
+}
+
+// A call that handles many objects is atomic too, although it is tempting to unlock
+// now and then, so that others need not wait.
+func TestPropertyBulkCallsAreAtomic(t *testing.T) {
+	runScheduled(t, bulkSubjects(), func(t *testing.T, s *subject) (n tally) {
+		n.checkAll(t, pairScenarios(s))
+		return n
+	})
+}
+
+// pairScenarios races every two calls in every state. A cancellation counts as a call.
+func pairScenarios(s *subject) (scenarios []scenario) {
+	for _, sc := range s.startingPoints() {
+		for i, first := range s.writes {
+			for _, second := range s.calls()[i:] {
+				sc.racers = [][]call{{first}, {second}}
+				scenarios = append(scenarios, sc)
+			}
+		}
+		for _, wait := range s.waits {
+			sc.racers, sc.cancel = [][]call{{wait}}, true
+			scenarios = append(scenarios, sc)
+		}
+	}
+	return scenarios
+}
+
+// waiterScenarios makes every call in every state, while one or two others wait.
+func waiterScenarios(s *subject) (scenarios []scenario) {
+	for _, st := range s.states {
+		sc := scenario{subject: s, options: s.options != "", state: st}
+		for _, c := range s.calls() {
+			for i, first := range s.waits {
+				// The racer goes on to make the waiter's call, and may overtake it.
+				sc.waiters, sc.racers, sc.preemptions = []call{first}, [][]call{{c, first}}, 1
+				scenarios = append(scenarios, sc)
+
+				for _, second := range s.waits[i:] {
+					sc.waiters, sc.racers, sc.preemptions = []call{first, second}, [][]call{{c}}, 0
+					scenarios = append(scenarios, sc)
+				}
+			}
+		}
+	}
+	return scenarios
+}
+
+// A shape is the size of a scenario.
+type shape struct {
+	waiters     int
+	calls       []int // by each racer
+	cancel      bool
+	preemptions int
+}
+
+// The shapes are small so that there can be many scenarios: each further goroutine
+// or preemption multiplies the number of schedules.
+var shapes = []shape{
+	{calls: []int{1, 1}, preemptions: 2},
+	{calls: []int{2, 1}, preemptions: 2},
+	{calls: []int{2, 2}, preemptions: 1},
+	{calls: []int{4, 1}, preemptions: 1},
+	{calls: []int{1, 1, 1}, preemptions: 1},
+	{waiters: 1, calls: []int{3}, preemptions: 1},
+	{waiters: 1, calls: []int{1, 1}, preemptions: 1},
+	{waiters: 1, calls: []int{2}, cancel: true},
+	{waiters: 2, calls: []int{3}},
+	{waiters: 2, calls: []int{2}, preemptions: 1},
+	{waiters: 2, calls: []int{1}, cancel: true},
+}
+
+// anyScenario generates scenarios of any shape, in which most calls are writes.
+func anyScenario(s *subject) *rapid.Generator[scenario] {
+	anyStart := rapid.SampledFrom(s.startingPoints())
+	anyShape := rapid.SampledFrom(shapes).Filter(func(sh shape) bool { return sh.waiters == 0 || len(s.waits) > 0 })
+	anyCall := rapid.OneOf(rapid.SampledFrom(s.writes), rapid.SampledFrom(s.calls()))
+
+	return rapid.Custom(func(t *rapid.T) scenario {
+		sc, sh := anyStart.Draw(t, "state"), anyShape.Draw(t, "shape")
+		sc.cancel, sc.preemptions = sh.cancel, sh.preemptions
+		for range sh.waiters {
+			sc.waiters = append(sc.waiters, rapid.SampledFrom(s.waits).Draw(t, "waiter"))
+		}
+		for _, n := range sh.calls {
+			sc.racers = append(sc.racers, rapid.SliceOfN(anyCall, n, n).Draw(t, "calls"))
+		}
+		return sc
+	})
+}
