@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"runtime"
@@ -26,7 +27,11 @@ func simulate(ctx context.Context, stop func()) (url string, _ mirror) {
 	var maintenance sync.Mutex // new requests wait while it is held
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		maintenance.Lock()
-		fmt.Println("  server:", req.Method, req.URL)
+		if req.URL.Query().Has("after") {
+			fmt.Println("  program: watches for changes after revision", req.FormValue("after"))
+		} else {
+			fmt.Println("  program: lists all users")
+		}
 		maintenance.Unlock()
 		s.ServeHTTP(w, req)
 	}))
@@ -40,22 +45,25 @@ func simulate(ctx context.Context, stop func()) (url string, _ mirror) {
 		}
 	}
 
-	fmt.Println("Ann is the only user.")
+	log.SetFlags(0)
+	log.SetPrefix("  log:     ")
+	fmt.Println("This program keeps a mirror of the users on a server, which numbers its revisions.")
+	fmt.Println("It adds each user who changes to a queue, and workers update the mirror.")
+
+	fmt.Println("\nAnn is on the server, and then Bob joins.")
 	s.put(user{Name: "ann", Team: "red"})
 	go func() {
 		defer stop()
 		await("ann", "red")
-
-		fmt.Println("Bob joins.")
 		s.put(user{Name: "bob", Team: "red"})
 		await("bob", "red")
 
-		fmt.Println("The watch breaks, and Eve joins before it is resumed.")
+		fmt.Println("\nFailure 1: the connection breaks, and Eve joins meanwhile.")
 		s.breakWatches()
 		s.put(user{Name: "eve", Team: "blue"})
 		await("eve", "blue")
 
-		fmt.Println("The watch breaks, Bob leaves, and the server discards that event.")
+		fmt.Println("\nFailure 2: it breaks again, Bob leaves, and the server forgets that change.")
 		maintenance.Lock()
 		s.breakWatches()
 		s.delete("bob")
@@ -63,10 +71,12 @@ func simulate(ctx context.Context, stop func()) (url string, _ mirror) {
 		maintenance.Unlock()
 		await("bob", "")
 
-		fmt.Println("Ann changes teams, and the mirror fails once.")
+		fmt.Println("\nFailure 3: Ann changes teams, and the first write to the mirror fails.")
 		m.failNext.Store(true)
 		s.put(user{Name: "ann", Team: "blue"})
 		await("ann", "blue")
+
+		fmt.Println("\nThe mirror has caught up with every change.")
 	}()
 	return web.URL + "/users", m
 }
@@ -180,13 +190,13 @@ func (m *printingMirror) Put(_ context.Context, u user) error {
 	if m.failNext.Swap(false) {
 		return errors.New("the mirror is busy")
 	}
-	fmt.Println("  mirror: put", u.Name, "in team", u.Team)
+	fmt.Println("  worker:  writes", u.Name, "of team", u.Team, "to the mirror")
 	m.users.Add(u)
 	return nil
 }
 
 func (m *printingMirror) Delete(_ context.Context, name string) error {
-	fmt.Println("  mirror: delete", name)
+	fmt.Println("  worker:  deletes", name, "from the mirror")
 	m.users.DeleteKey(name)
 	return nil
 }
