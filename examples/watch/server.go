@@ -186,6 +186,10 @@ type printingMirror struct {
 	failNext atomic.Bool // the next Put fails
 }
 
+func (m *printingMirror) Names(context.Context) ([]string, error) {
+	return m.users.Keys(), nil
+}
+
 func (m *printingMirror) Put(_ context.Context, u user) error {
 	if m.failNext.Swap(false) {
 		return errors.New("the mirror is busy")
