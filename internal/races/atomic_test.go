@@ -40,7 +40,8 @@ func TestPropertyBulkCallsAreAtomic(t *testing.T) {
 	})
 }
 
-// pairScenarios races every two calls in every state. A cancellation counts as a call.
+// pairScenarios races every write with every call, and every wait with its
+// cancellation, in every state.
 func pairScenarios(s *subject) (scenarios []scenario) {
 	for _, sc := range s.startingPoints() {
 		for i, first := range s.writes {
