@@ -64,8 +64,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Write(body)
 }
 
-// render waits for its turn, and then builds a report and encodes it. It writes
-// to memory so that a slow client cannot hold up the others.
+// render builds a report and encodes it, for one request at a time. It writes to
+// memory so that a slow client cannot hold up the others.
 func (p *Page) render(ctx context.Context, params requestParams) (body []byte, status int, err error) {
 	p.initRendering.Do(func() { p.rendering = make(chan struct{}, 1) })
 	select {

@@ -1,13 +1,18 @@
 // Package check provides what the tests of this module share: assertions, a log
-// recorder, and helpers for the virtual time of [testing/synctest].
+// recorder, a way to run snippets, and helpers for the virtual time of
+// [testing/synctest].
 package check
 
 import (
 	"errors"
 	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -63,6 +68,24 @@ func PanicValue(f func()) any {
 		f()
 	}()
 	return <-value
+}
+
+// RunGo writes source to a temporary file with the given name, runs a go command
+// on it, and returns the standard output. It stops the test if the command fails.
+func RunGo(t *testing.T, command, name, source string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(file, []byte(source), 0o666); err != nil {
+		t.Fatal(err)
+	}
+
+	cmd := exec.Command("go", command, file)
+	cmd.Stderr = t.Output()
+	output, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s", command, err, output)
+	}
+	return string(output)
 }
 
 // A LogRecorder collects log lines. The zero value is ready to use.

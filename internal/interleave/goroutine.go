@@ -154,8 +154,8 @@ type trace struct {
 	lines []string
 }
 
-// turn records that next is about to run after previous, which may be the same.
-func (t *trace) turn(previous, next *goroutine) {
+// switchTo records that next is about to run after previous, which may be the same.
+func (t *trace) switchTo(previous, next *goroutine) {
 	if t == nil {
 		return
 	}

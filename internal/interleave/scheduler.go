@@ -55,7 +55,7 @@ func (s *Scheduler) Go(name string, f func()) {
 	}()
 	s.await()
 
-	for turns := 0; g.ready() && !g.at.boundary && s.mayGoOn(turns); turns++ {
+	for resumes := 0; g.ready() && !g.at.boundary && s.canContinue(resumes); resumes++ {
 		s.resume(g)
 	}
 }
@@ -65,7 +65,7 @@ func (s *Scheduler) Race() {
 	s.racing = true
 	s.runUntilBlocked(func(ready []*goroutine) *goroutine {
 		next := s.pickInRace(ready)
-		s.trace.turn(s.running, next)
+		s.trace.switchTo(s.running, next)
 		return next
 	})
 	s.trace.stop(s.running)
@@ -134,7 +134,7 @@ func (s *Scheduler) runUntilBlocked(pick func(ready []*goroutine) *goroutine) {
 	s.await() // the program may have woken some
 
 	var ready []*goroutine
-	for turns := 0; s.mayGoOn(turns); turns++ {
+	for resumes := 0; s.canContinue(resumes); resumes++ {
 		ready = ready[:0]
 		for _, g := range s.goroutines {
 			if g.ready() {
@@ -149,10 +149,11 @@ func (s *Scheduler) runUntilBlocked(pick func(ready []*goroutine) *goroutine) {
 	}
 }
 
-// mayGoOn reports whether the run has not failed, after some turns in a row.
-func (s *Scheduler) mayGoOn(turns int) bool {
-	const maxTurns = 10_000
-	if turns == maxTurns {
+// canContinue reports whether the run has not failed. It fails the run if the
+// caller has resumed goroutines so many times that they must be in a livelock.
+func (s *Scheduler) canContinue(resumes int) bool {
+	const maxResumes = 10_000
+	if resumes == maxResumes {
 		s.fail(errors.New("livelock: the goroutines neither return nor block"))
 	}
 	return s.err == nil
@@ -195,7 +196,7 @@ func (s *Scheduler) await() {
 
 // goroutineAt returns the goroutine that has arrived at p.
 func (s *Scheduler) goroutineAt(p *point) *goroutine {
-	// Asking for its ID takes longer than all the rest of a turn. Usually there is no
+	// Asking for its ID takes longer than the rest of a context switch. Usually there is no
 	// need, because the goroutine that was resumed has neither started nor woken
 	// another. A callback, though, may have returned without our knowing.
 	if g := s.running; len(s.arrived) == 1 && g != nil && !g.finished && !g.callback {

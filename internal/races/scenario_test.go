@@ -80,7 +80,7 @@ func (n *tally) check(t *testing.T, sc scenario) error {
 	return nil
 }
 
-// An outcome is all that can be observed of a run, with one fact per line.
+// An outcome is all that can be observed of a run, with one observation per line.
 type outcome []string
 
 func (o outcome) equal(other outcome) bool { return slices.Equal(o, other) }
