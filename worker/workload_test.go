@@ -217,6 +217,7 @@ func (w *workload) setCallbacks(t *rapid.T) {
 	if p.BatchSize > 0 {
 		p.ProcessBatch = func(ctx context.Context, items []int) error { return process(ctx, items...) }
 	} else {
+		p.BatchSize = 2 // has no effect on Process
 		p.Process = func(ctx context.Context, item int) error { return process(ctx, item)[item] }
 	}
 	p.OnDone = func(item int, _, _ time.Duration) { w.recordCallback("OnDone", item) }
