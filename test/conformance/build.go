@@ -7,7 +7,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -46,7 +45,7 @@ func newWorkspace() (workspace, error) {
 }
 
 // writeModfile writes a variant of this module's go.mod that uses the copy of
-// typedqueue and the patched modules, which it puts in modulesDir.
+// typedqueue and a patched client-go, which it puts in modulesDir.
 func (ws workspace) writeModfile(modulesDir string) error {
 	for _, name := range []string{"go.mod", "go.sum"} {
 		if err := copyFile(ws.path(name), name, nil); err != nil {
@@ -54,19 +53,16 @@ func (ws workspace) writeModfile(modulesDir string) error {
 		}
 	}
 
-	edit := []string{
-		"go", "mod", "edit", "-modfile=" + ws.path("go.mod"),
+	clientGoDir, err := patchClientGo(modulesDir)
+	if err != nil {
+		return err
+	}
+	_, err = output(
+		"go", "mod", "edit", "-modfile="+ws.path("go.mod"),
 		"-require=example.com/typedqueue@v0.0.0",
-		"-replace=example.com/typedqueue=" + ws.path("typedqueue"),
-	}
-	for module := range patches {
-		dir, err := patchModule(modulesDir, module)
-		if err != nil {
-			return err
-		}
-		edit = append(edit, "-replace="+module+"="+dir)
-	}
-	_, err := output(edit...)
+		"-replace=example.com/typedqueue="+ws.path("typedqueue"),
+		"-replace="+clientGoModule+"="+clientGoDir,
+	)
 	return err
 }
 
@@ -95,46 +91,27 @@ func (ws workspace) build(s suite, impl implementation) ([]testBinary, error) {
 		goTest = append(goTest, "-modfile="+ws.path("go.mod"), "-mod=mod")
 	}
 
+	packages := s.importPaths()
+	outDir := ws.path(s.name, string(impl)) + "/"
+	flags := []string{"-c", "-o=" + outDir, "-vet=off", "-ldflags=-s"}
+	if _, err := output(slices.Concat(goTest, flags, packages)...); err != nil {
+		return nil, err
+	}
+
 	var binaries []testBinary
-	for i, packages := range splitByName(s.importPaths()) {
-		outDir := ws.path(s.name, string(impl), strconv.Itoa(i)) + "/"
-		flags := []string{"-c", "-o=" + outDir, "-vet=off", "-ldflags=-s"}
-		if _, err := output(slices.Concat(goTest, flags, packages)...); err != nil {
+	for _, pkg := range packages {
+		dir, err := output("go", "list", "-f={{.Dir}}", pkg)
+		if err != nil {
 			return nil, err
 		}
-
-		for _, pkg := range packages {
-			info, err := output("go", "list", "-f={{.Dir}}\n{{.TestImports}}{{.XTestImports}}", pkg)
-			if err != nil {
-				return nil, err
-			}
-			dir, imports, _ := strings.Cut(info, "\n")
-			binaries = append(binaries, testBinary{
-				pkg:    pkg,
-				dir:    dir,
-				file:   outDir + path.Base(pkg) + ".test",
-				impl:   impl,
-				ginkgo: strings.Contains(imports, "github.com/onsi/ginkgo"),
-			})
-		}
+		binaries = append(binaries, testBinary{
+			pkg:  pkg,
+			dir:  dir,
+			file: outDir + path.Base(pkg) + ".test",
+			impl: impl,
+		})
 	}
 	return binaries, nil
-}
-
-// splitByName splits packages into batches without duplicate names, which
-// "go test -c" rejects.
-func splitByName(packages []string) [][]string {
-	var batches [][]string
-	seen := make(map[string]int)
-	for _, pkg := range packages {
-		i := seen[path.Base(pkg)]
-		seen[path.Base(pkg)]++
-		if i == len(batches) {
-			batches = append(batches, nil)
-		}
-		batches[i] = append(batches[i], pkg)
-	}
-	return batches
 }
 
 // output runs a command and returns its standard output.

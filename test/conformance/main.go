@@ -14,10 +14,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -81,14 +78,6 @@ func runSuite(ws workspace, s suite) error {
 	rec.Version, err = output("go", "list", "-f={{.Module.Version}}", s.importPaths()[0])
 	if err != nil {
 		return err
-	}
-	if s.envtest {
-		server := filepath.Join(os.Getenv("KUBEBUILDER_ASSETS"), "kube-apiserver")
-		version, err := output(server, "--version")
-		if err != nil {
-			return fmt.Errorf("checking KUBEBUILDER_ASSETS: %w", err)
-		}
-		rec.APIServer = strings.TrimPrefix(version, "Kubernetes ")
 	}
 
 	previous := records[s.name]

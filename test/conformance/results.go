@@ -17,11 +17,10 @@ const (
 
 // A record describes the latest run of a suite.
 type record struct {
-	Version   string // of the module that contains the tests
-	Commit    string // of this repository
-	APIServer string `json:",omitempty"` // version of kube-apiserver
-	Baseline  int    // number of tests with client-go, all of which passed
-	result           // with typedqueue
+	Version  string // of the module that contains the tests
+	Commit   string // of this repository
+	Baseline int    // number of tests with client-go, all of which passed
+	result          // with typedqueue
 }
 
 // A result sums up the top-level tests of one or more packages.
@@ -122,12 +121,8 @@ func tables(records map[string]record) string {
 		if !ok {
 			continue
 		}
-		version := rec.Version
-		if rec.APIServer != "" {
-			version += ", API server " + rec.APIServer
-		}
 		tests += fmt.Sprintf("| %s | %s | `%s` | %d | %d | %d |\n",
-			s.name, version, rec.Commit, rec.Baseline, rec.Passed, len(rec.Flaky))
+			s.name, rec.Version, rec.Commit, rec.Baseline, rec.Passed, len(rec.Flaky))
 
 		q := rec.Queues
 		notReplaced := q["custom-clock"] + q["custom-queue"]

@@ -22,11 +22,10 @@ const (
 
 // A testBinary is the compiled tests of one package.
 type testBinary struct {
-	pkg    string // import path
-	dir    string // source directory, in which the tests run
-	file   string
-	impl   implementation
-	ginkgo bool // whether the tests use Ginkgo
+	pkg  string // import path
+	dir  string // source directory, in which the tests run
+	file string
+	impl implementation
 }
 
 // test runs the tests until they pass, at most maxAttempts times, and then with
@@ -141,11 +140,6 @@ func (b testBinary) flags(timeout time.Duration, failFast bool) []string {
 	flags := []string{"-test.v=test2json", "-test.paniconexit0", fmt.Sprint("-test.failfast=", failFast)}
 	if name := b.knownFailure(); name != "" {
 		flags = append(flags, "-test.skip=^"+name+"$")
-	}
-	if b.ginkgo {
-		// Ginkgo must time out first, so that it stops the servers it started.
-		flags = append(flags, fmt.Sprint("-ginkgo.timeout=", timeout), fmt.Sprint("-ginkgo.fail-fast=", failFast))
-		timeout += time.Minute
 	}
 	return append(flags, fmt.Sprint("-test.timeout=", timeout))
 }
