@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -121,6 +122,30 @@ func needsLeader(req any) bool {
 	}
 }
 
+// withStream returns a context that selects the gRPC stream for owner's watch of
+// prefix. clientv3 puts watches with equal metadata on one stream, and logs in
+// only when it opens that stream. On a shared one, etcd would refuse every new
+// watch once the token had expired.
+func withStream(ctx context.Context, owner, prefix string) context.Context {
+	ctx = metadata.AppendToOutgoingContext(ctx, "typedqueue-watch-bin", owner+prefix)
+
+	// Without WithRequireLeader, a partitioned server would just fall silent.
+	return clientv3.WithRequireLeader(ctx)
+}
+
+// isUnavailable reports whether etcd could not serve a request for the moment, as
+// when it has no leader or a login times out in an election.
+func isUnavailable(err error) bool {
+	etcdErr, ok := errors.AsType[rpctypes.EtcdError](err)
+	return ok && etcdErr.Code() == codes.Unavailable
+}
+
+// isInvalidToken reports whether etcd refused a watch because of its token. etcd
+// sends the reason for a refusal only as text.
+func isInvalidToken(err error) bool {
+	return strings.HasSuffix(err.Error(), rpctypes.ErrInvalidAuthToken.Error())
+}
+
 // connected reports whether client has a connection to any node.
 func connected(client *clientv3.Client) bool {
 	conn := client.ActiveConnection()
@@ -130,18 +155,18 @@ func connected(client *clientv3.Client) bool {
 	return conn.GetState() == connectivity.Ready
 }
 
-// ping waits up to timeout for etcd to respond to a request for key. Any
+// ping waits up to requestTimeout for etcd to respond to a request for key. Any
 // response will do, even an error.
 //
 // It uses gRPC directly because clientv3 reduces every connection problem to
 // "context deadline exceeded", which does not tell an operator what to fix.
-func ping(ctx context.Context, client *clientv3.Client, key string, timeout time.Duration) error {
+func ping(ctx context.Context, client *clientv3.Client, key string) error {
 	conn := client.ActiveConnection()
 	if conn == nil {
 		return nil // the server is embedded in this process
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	req := &etcdserverpb.RangeRequest{Key: []byte(key), CountOnly: true}

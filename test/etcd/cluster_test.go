@@ -46,6 +46,8 @@ func newServerConfig(dir string) *embed.Config {
 	config.TickMs = 10
 	config.ElectionMs = 100
 	config.UnsafeNoFsync = true
+	config.AuthTokenTTL = uint(tokenTTL.Seconds())
+	config.BcryptCost = 4 // the minimum
 	config.EnableGRPCGateway = false
 	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	config.ListenClientUrls = []url.URL{{Scheme: "http", Host: anyPort}}
@@ -82,6 +84,13 @@ func (c *cluster) newClient() *clientv3.Client {
 	return dial(c.t, c.addr())
 }
 
+// logIn replaces c.client with one that has the given credentials, if any.
+func (c *cluster) logIn(user, password string) {
+	config := etcd.ClientConfig(c.client.Endpoints()...)
+	config.Username, config.Password = user, password
+	c.client = dialConfig(c.t, config)
+}
+
 // newProxiedClient returns a client that can be disconnected on its own.
 func (c *cluster) newProxiedClient() (*clientv3.Client, *proxy) {
 	p := newProxy(c.t)
@@ -91,7 +100,12 @@ func (c *cluster) newProxiedClient() (*clientv3.Client, *proxy) {
 
 func dial(t *testing.T, endpoint string) *clientv3.Client {
 	t.Helper()
-	client, err := clientv3.New(etcd.ClientConfig(endpoint))
+	return dialConfig(t, etcd.ClientConfig(endpoint))
+}
+
+func dialConfig(t *testing.T, config clientv3.Config) *clientv3.Client {
+	t.Helper()
+	client, err := clientv3.New(config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -151,4 +152,45 @@ func TestGroupSurvivesRandomChurn(t *testing.T) {
 	}
 	waitForGroup(t, slices.Collect(maps.Values(running))...)
 	c.waitReconciled()
+}
+
+// A progressWatcher records the prefix of each watch that is notified of progress.
+type progressWatcher struct {
+	clientv3.Watcher
+	notified *sync.Map
+}
+
+func (w progressWatcher) Watch(ctx context.Context, prefix string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	out := make(chan clientv3.WatchResponse)
+	go func() {
+		defer close(out)
+		for resp := range w.Watcher.Watch(ctx, prefix, opts...) {
+			if resp.IsProgressNotify() {
+				w.notified.Store(prefix, true)
+			}
+			out <- resp
+		}
+	}()
+	return out
+}
+
+// The watches of a quiet group would otherwise fall behind compaction, and a
+// reconnect would cost a list and the membership.
+func TestIdleWatchesOfReplicaAdvance(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	client := c.newClient()
+	var notified sync.Map
+	client.Watcher = progressWatcher{Watcher: client.Watcher, notified: &notified}
+	r := newReplica(t, client, "a")
+	r.start(t, writeEffect)
+	waitForGroup(t, r)
+
+	c.advance(1)
+	for _, prefix := range []string{prefixes.Objects, prefixes.Effects, prefixes.Members} {
+		waitFor(t, "progress of "+prefix, true, func() bool {
+			_, ok := notified.Load(prefix)
+			return ok
+		})
+	}
 }

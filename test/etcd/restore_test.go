@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -11,7 +10,7 @@ import (
 )
 
 // restoreMessage is part of the error for a restore.
-const restoreMessage = "revision went backward"
+const restoreMessage = "etcd was restored or wiped"
 
 // backUp returns a directory with a copy of the server's data, leases included.
 func (c *cluster) backUp() (dir string) {
@@ -25,7 +24,7 @@ func (c *cluster) backUp() (dir string) {
 	return dir
 }
 
-// restore restarts the server with the data in dir. An empty one wipes it.
+// restore restarts the server with the data in dir.
 func (c *cluster) restore(dir string) {
 	c.t.Helper()
 	c.stop()
@@ -36,45 +35,9 @@ func (c *cluster) restore(dir string) {
 		c.t.Fatal(err)
 	}
 	c.start()
-}
 
-// waitInSync waits until r's cache has the same objects as c.
-func (r *replica) waitInSync(c *cluster) {
-	c.t.Helper()
-	retry(c.t, func() error {
-		return compare("cache of "+r.Name, c.list(prefixes.Objects), maps.Collect(r.Objects.Store().All()))
-	})
-}
-
-// A deployment is a mirror and two replicas, which share a network.
-type deployment struct {
-	network  *proxy
-	mirror   *mirror
-	replicas []*replica
-}
-
-func startDeployment(c *cluster) *deployment {
-	client, network := c.newProxiedClient()
-	d := &deployment{network: network, mirror: startMirror(c.t, client)}
-	d.mirror.restored.Store(true)
-	for _, name := range []string{"a", "b"} {
-		r := newReplica(c.t, dial(c.t, network.addr()), name)
-		r.TTL = 10 * waitTimeout // the lease must not be what reveals a restore
-		r.start(c.t, writeEffect)
-		d.replicas = append(d.replicas, r)
-	}
-	d.waitInSync(c)
-	return d
-}
-
-func (d *deployment) waitInSync(c *cluster) {
-	c.t.Helper()
-	d.mirror.waitInSync(c)
-	for _, r := range d.replicas {
-		r.waitInSync(c)
-	}
-	waitForGroup(c.t, d.replicas...)
-	c.waitReconciled()
+	// A request with a token from after the backup would hang.
+	c.logIn(c.client.Username, c.client.Password)
 }
 
 // checkHealsOnce checks that d reports a restore, and catches up with one list and
@@ -86,18 +49,7 @@ func (d *deployment) checkHealsOnce(c *cluster) {
 		r.log.waitFor(restoreMessage)
 		r.log.waitFor("membership restored")
 	}
-	d.waitInSync(c)
-
-	c.put(prefixes.Objects+"watched", "x")
-	d.waitInSync(c)
-	if got := d.mirror.lists.Load(); got != 2 {
-		c.t.Errorf("lists = %d, want 2", got)
-	}
-	for _, r := range d.replicas {
-		if got := r.Stats().MembershipsLost; got != 1 {
-			c.t.Errorf("MembershipsLost of %s = %d, want 1", r.Name, got)
-		}
-	}
+	d.checkCost(c, cost{relists: 1, rejoins: 1})
 }
 
 // advance adds n revisions that no watch reports.
@@ -108,21 +60,13 @@ func (c *cluster) advance(n int) {
 	}
 }
 
-// The subtests spend their time waiting for a probe, so they run together however
-// few tests may run in parallel.
-func TestProbeTellsRestoreFromLag(t *testing.T) {
-	t.Parallel()
-	var wg sync.WaitGroup
-	wg.Go(func() { t.Run("restore", testRestore) })
-	wg.Go(func() { t.Run("wipe", testWipe) })
-	wg.Go(func() { t.Run("lagging follower", testLaggingFollower) })
-	wg.Wait()
-}
-
-func testRestore(t *testing.T) {
+func testRestore(t *testing.T, setup setup) {
 	c := startCluster(t)
 	c.putObjects(10, "old")
-	d := startDeployment(c)
+	network := newProxy(t)
+	network.connect(c.addr())
+	d := startDeployment(c, setup(c, network.addr()))
+	d.mirror.restored.Store(true)
 
 	// An edit triggers no task. The restore brings it back while the object stays
 	// the same, so no list reveals it.
@@ -140,28 +84,41 @@ func testRestore(t *testing.T) {
 	c.delete(prefixes.Objects + objectKey(5))
 	d.waitInSync(c)
 
-	d.network.disconnect()
+	network.disconnect()
 	c.restore(backup)
 	c.put(prefixes.Objects+reused, "new")
 	if got := c.list(prefixes.Members); len(got) != 2 {
 		t.Fatalf("members after the restore = %v, want both", got)
 	}
-	d.network.connect(c.addr())
+	network.connect(c.addr())
 	d.checkHealsOnce(c)
 }
 
-func testWipe(t *testing.T) {
+// Only the Raft term shows that this is no longer the same cluster.
+func testWipePastOldRevision(t *testing.T, setup setup) {
 	c := startCluster(t)
-	c.advance(300)
-	c.putObjects(10, "old")
-	d := startDeployment(c)
+	network := newProxy(t)
+	network.connect(c.addr())
+	config := setup(c, network.addr())
+	empty := c.backUp() // it has the users, if any
 
-	c.restore(t.TempDir())
+	// Each start begins a new term.
+	c.stop()
+	c.start()
+	c.putObjects(10, "old")
+	d := startDeployment(c, config)
+	d.mirror.restored.Store(true)
+
+	network.disconnect()
+	c.restore(empty)
 	c.putObjects(5, "new")
+	c.advance(100)
+	network.connect(c.addr())
 	d.checkHealsOnce(c)
 }
 
-func testLaggingFollower(t *testing.T) {
+func TestLaggingFollowerIsNoRestore(t *testing.T) {
+	t.Parallel()
 	nodes := startNodes(t)
 	isLeader := func(n *node) bool { return n.server.Server.Leader() == n.server.Server.MemberID() }
 	followers := slices.DeleteFunc(slices.Clone(nodes), isLeader)
@@ -172,8 +129,8 @@ func testLaggingFollower(t *testing.T) {
 	network := newProxy(t)
 	network.connect(healthy.addr())
 	client := dial(t, network.addr())
-	reads := make(chan struct{}, 100)
-	client.KV = hookedKV{KV: client.KV, afterGet: func() { reads <- struct{}{} }}
+	counts := &countingKV{KV: client.KV}
+	client.KV = counts
 	m := startMirror(t, client)
 	m.waitInSync(c)
 
@@ -191,9 +148,9 @@ func testLaggingFollower(t *testing.T) {
 	waitFor(t, "a probe of the lagging follower", true, func() bool {
 		return slices.Contains(lagging.accepted(), "Range")
 	})
+	before := counts.probes.Load()
 	catchUp()
-	receive(t, "the list to return", reads)
-	receive(t, "the probe to return", reads)
+	waitFor(t, "the probe has returned", true, func() bool { return counts.probes.Load() > before })
 
 	c.putObjects(1, "caught up")
 	m.waitInSync(c)
