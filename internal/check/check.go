@@ -1,6 +1,6 @@
 // Package check provides what the tests of this module share: assertions, a log
-// recorder, a way to run snippets, and helpers for the virtual time of
-// [testing/synctest].
+// recorder, a leak tracker, a way to run snippets, and helpers for the virtual time
+// of [testing/synctest].
 package check
 
 import (
