@@ -5,9 +5,13 @@
 package races
 
 import (
+	"context"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"example.com/typedqueue/internal/interleave"
 )
 
 // However concurrent calls interleave, their outcome is one that they could have had
@@ -20,6 +24,7 @@ func TestPropertyCallsAreAtomic(t *testing.T) {
 	runScheduled(t, subjects(), func(t *testing.T, s *subject) (n tally) {
 		n.checkAll(t, pairScenarios(s))
 		n.checkAll(t, waiterScenarios(s))
+		n.checkAll(t, wakeUpScenarios(t, s))
 
 		rapid.Check(t, func(rt *rapid.T) {
 			if err := n.check(t, anyScenario(s).Draw(rt, "scenario")); err != nil {
@@ -76,6 +81,53 @@ func waiterScenarios(s *subject) (scenarios []scenario) {
 		}
 	}
 	return scenarios
+}
+
+// wakeUpScenarios races every wait with two other calls, in the first state in which
+// it blocks.
+func wakeUpScenarios(t *testing.T, s *subject) (scenarios []scenario) {
+	starts := s.startingPoints()
+	writes := slices.DeleteFunc(slices.Clone(s.writes), s.isWait)
+	for _, wait := range s.waits {
+		first := slices.IndexFunc(starts, func(sc scenario) bool { return blocks(t, sc, wait) })
+		if first < 0 {
+			t.Fatalf("%s blocks in no state", wait.name)
+		}
+		sc := starts[first]
+
+		for i, write := range writes {
+			// A read may prove that the wait began before the write that should end it.
+			for _, read := range s.reads {
+				sc.waiters, sc.racers = nil, [][]call{{wait}, {read, write}}
+				scenarios = append(scenarios, sc)
+			}
+
+			// One write may wake the waiter in vain, and the other come just after
+			// it has checked its condition.
+			for _, other := range writes[i+1:] {
+				sc.waiters, sc.racers = []call{wait}, [][]call{{write}, {other}}
+				scenarios = append(scenarios, sc)
+			}
+		}
+	}
+	return scenarios
+}
+
+// blocks reports whether wait blocks if it is the only call in the state of sc.
+func blocks(t *testing.T, sc scenario, wait call) bool {
+	var blocked bool
+	must(t, new(interleave.Search).Run(t, func(s *interleave.Scheduler) {
+		ctx, cancel := context.WithCancel(context.Background())
+		in := invocation{call: wait, ctx: ctx}
+		s.Go("the set-up", sc.setUp)
+		s.Go("the waiter", in.make)
+		s.Settle()
+		blocked = !in.returned
+
+		cancel()
+		s.Settle()
+	}))
+	return blocked
 }
 
 // A shape is the size of a scenario.

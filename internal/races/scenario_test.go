@@ -242,8 +242,7 @@ func (r *run) checkInterrupt() error {
 // checkBlockedCalls repeats each wait that is blocked, which must block again.
 func (r *run) checkBlockedCalls(s *interleave.Scheduler) error {
 	for _, in := range r.invocations {
-		isWait := slices.ContainsFunc(r.subject.waits, func(c call) bool { return c.name == in.name })
-		if !isWait || !in.started || in.returned {
+		if !r.subject.isWait(in.call) || !in.started || in.returned {
 			continue
 		}
 		again := *in
