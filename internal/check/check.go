@@ -5,6 +5,7 @@ package check
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -86,6 +87,47 @@ func RunGo(t *testing.T, command, name, source string) string {
 		t.Fatalf("go %s: %v\n%s", command, err, output)
 	}
 	return string(output)
+}
+
+// Install writes files to a new directory, runs a shell script there that installs
+// the named module of contrib, and returns the directory. It stops the test if the
+// script fails. The script gets the code in repo, never a published version.
+func Install(t *testing.T, repo, name, script string, files map[string]string) string {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	repo, err := filepath.Abs(repo)
+	must(err)
+
+	parent := t.TempDir()
+	dir := filepath.Join(parent, "app")
+	must(os.Symlink(repo, filepath.Join(parent, "typedqueue")))
+	must(os.Mkdir(dir, 0o777))
+	for file, content := range files {
+		must(os.WriteFile(filepath.Join(dir, file), []byte(content), 0o666))
+	}
+
+	// The instructions for a published module do not refer to a clone.
+	const root = "example.com/typedqueue"
+	if !strings.Contains(script, "../typedqueue") {
+		for _, subdir := range []string{"", "/contrib/" + name} {
+			replace := fmt.Sprintf("go mod edit -replace %s=%s\n", root+subdir, "../typedqueue"+subdir)
+			script = strings.Replace(script, "go get", replace+"go get", 1)
+		}
+	}
+
+	cmd := exec.CommandContext(t.Context(), "sh", "-exc", script)
+	cmd.Dir = dir
+	// Ask neither a proxy nor the remote repository for published versions.
+	cmd.Env = append(cmd.Environ(), "GONOPROXY="+root, "GOVCS="+root+":off")
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("installing contrib/%s: %v\n%s", name, err, output)
+	}
+	return dir
 }
 
 // A LogRecorder collects log lines. The zero value is ready to use.

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"example.com/typedqueue/internal/check"
 )
 
 func TestReadmeProgram(t *testing.T) {
@@ -91,30 +93,14 @@ func startProgram(t *testing.T, program, endpoints string) *exec.Cmd {
 // returns the path of the executable.
 func buildReadmeProgram(t *testing.T) string {
 	t.Helper()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+	readme, err := os.ReadFile("../../contrib/etcd/README.md")
+	if err != nil {
+		t.Fatal(err)
 	}
-	repo, err := filepath.Abs("../..")
-	must(err)
-	readme, err := os.ReadFile(filepath.Join(repo, "contrib/etcd/README.md"))
-	must(err)
 	program := firstCodeBlock(string(readme), "go")
 	commands := firstCodeBlock(string(readme), "sh")
 
-	parent := t.TempDir()
-	module := filepath.Join(parent, "shipping")
-	must(os.Symlink(repo, filepath.Join(parent, "typedqueue")))
-	must(os.Mkdir(module, 0o777))
-	must(os.WriteFile(filepath.Join(module, "main.go"), []byte(program), 0o666))
-
-	cmd := exec.CommandContext(t.Context(), "sh", "-e", "-c", commands)
-	cmd.Dir = module
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("README commands: %v\n%s", err, out)
-	}
+	module := check.Install(t, "../..", "etcd", commands, map[string]string{"main.go": program})
 	return filepath.Join(module, "shipping")
 }
 

@@ -2,38 +2,26 @@ package prometheus_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"example.com/typedqueue"
+	"example.com/typedqueue/internal/check"
 	"example.com/typedqueue/test/internal/tools"
 )
 
 func TestReadmeProgramBuildsInNewModule(t *testing.T) {
-	sh := tools.Require(t, "sh")
-	repo, err := filepath.Abs(repoDir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	parent := t.TempDir()
-	if err := os.Symlink(repo, filepath.Join(parent, "typedqueue")); err != nil {
-		t.Fatal(err)
-	}
-	module := filepath.Join(parent, "orders")
-	if err := os.Mkdir(module, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	tools.Require(t, "sh")
 	code := codeBlocks(t, "README.md", "go")
-	writeFile(t, module, "main.go", code[0])
-	writeFile(t, module, "plain.go", fmt.Sprintf(plainQueueFile, code[2]))
 
 	// The program listens on a fixed port and never exits, so only build it.
-	setup := "go mod init orders\n" + codeBlocks(t, "README.md", "sh")[0]
-	run(t, module, sh, "-ec", setup+"go build .")
+	script := "go mod init orders\n" + codeBlocks(t, "README.md", "sh")[0] + "go build ."
+	check.Install(t, repoDir, "prometheus", script, map[string]string{
+		"main.go":  code[0],
+		"plain.go": fmt.Sprintf(plainQueueFile, code[2]),
+	})
 }
 
 // plainQueueFile is the source file around the README's code for a plain queue.
