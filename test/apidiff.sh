@@ -14,6 +14,12 @@ old=$(mktemp -d)
 trap 'rm -rf "$old"' EXIT
 git archive "$baseline" | tar -x -C "$old"
 
+# To apidiff, a type with another import path is another type, so give the
+# baseline the current module path.
+old_path=$(go -C "$old" list -m)
+new_path=$(go list -m)
+find "$old" \( -name '*.go' -o -name go.mod \) -exec sed -i.bak "s#$old_path#$new_path#g" {} +
+
 for dir in "$@"; do
 	if [ ! -d "$old/$dir" ]; then
 		echo "$dir: new since $baseline"
