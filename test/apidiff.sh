@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Fails if the package in one of the given directories has changed incompatibly
-# since the latest release. Before the first release, the baseline is the last
-# commit to CHANGELOG.md, so an incompatible change must be recorded there.
+# since the latest release. Before v1.0.0, the baseline is the last commit to
+# CHANGELOG.md, so an incompatible change must be recorded there.
 #
 # "make lint" builds bin/apidiff and then runs this script.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 apidiff=$PWD/bin/apidiff
 
-baseline=$(git describe --tags --abbrev=0 --match 'v*' 2>/dev/null ||
+baseline=$(git describe --tags --abbrev=0 --match 'v[1-9]*' 2>/dev/null ||
 	git log -1 --format=%h -- CHANGELOG.md)
 old=$(mktemp -d)
 trap 'rm -rf "$old"' EXIT
