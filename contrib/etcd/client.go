@@ -122,17 +122,6 @@ func needsLeader(req any) bool {
 	}
 }
 
-// withStream returns a context that selects the gRPC stream for owner's watch of
-// prefix. clientv3 puts watches with equal metadata on one stream, and logs in
-// only when it opens that stream. On a shared one, etcd would refuse every new
-// watch once the token had expired.
-func withStream(ctx context.Context, owner, prefix string) context.Context {
-	ctx = metadata.AppendToOutgoingContext(ctx, "typedqueue-watch-bin", owner+prefix)
-
-	// Without WithRequireLeader, a partitioned server would just fall silent.
-	return clientv3.WithRequireLeader(ctx)
-}
-
 // isUnavailable reports whether etcd could not serve a request for the moment, as
 // when it has no leader or a login times out in an election.
 func isUnavailable(err error) bool {
@@ -140,10 +129,21 @@ func isUnavailable(err error) bool {
 	return ok && etcdErr.Code() == codes.Unavailable
 }
 
-// isInvalidToken reports whether etcd refused a watch because of its token. etcd
-// sends the reason for a refusal only as text.
-func isInvalidToken(err error) bool {
-	return strings.HasSuffix(err.Error(), rpctypes.ErrInvalidAuthToken.Error())
+// needsLogin reports whether etcd refused a watch because of its stream's token.
+// etcd sends the reason for a refusal only as text.
+func needsLogin(err error) bool {
+	reasons := []error{rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty}
+	return slices.ContainsFunc(reasons, func(reason error) bool {
+		return strings.HasSuffix(err.Error(), reason.Error())
+	})
+}
+
+// withNewStream returns a context whose watch gets a new gRPC stream, and so a new
+// token. clientv3 puts watches with equal metadata on one stream, and logs in only
+// when it opens that stream. Logins are costly, so the watches of the same second
+// share one.
+func withNewStream(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "typedqueue-stream", fmt.Sprint(time.Now().Unix()))
 }
 
 // connected reports whether client has a connection to any node.

@@ -3,7 +3,6 @@ package etcd
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -35,12 +34,11 @@ var errRestored = errors.New("etcd was restored or wiped")
 type monitor struct {
 	client  *clientv3.Client
 	key     string                  // the key to read, which need not exist
-	owner   string                  // identifies the Source or Controller to withStream
 	history atomic.Pointer[history] // the current one
 }
 
 func newMonitor(client *clientv3.Client, key string) *monitor {
-	m := &monitor{client: client, key: key, owner: rand.Text()}
+	m := &monitor{client: client, key: key}
 	m.history.Store(newHistory())
 	return m
 }
@@ -88,18 +86,6 @@ func (m *monitor) probe(ctx context.Context) error {
 	}
 }
 
-// refresh brings m.history up to date without waiting for the next probe. It fails
-// only if etcd cannot be read.
-func (m *monitor) refresh(ctx context.Context) error {
-	if err := ping(ctx, m.client, m.key); err != nil {
-		return err
-	}
-	if err := m.checkPosition(ctx); !errors.Is(err, errRestored) {
-		return err
-	}
-	return nil
-}
-
 // checkPosition reads etcd's position. If that has gone backward, it ends the
 // current history, starts another, and returns an error that wraps errRestored.
 func (m *monitor) checkPosition(ctx context.Context) error {
@@ -136,7 +122,7 @@ type position struct {
 	terms map[uint64]uint64
 }
 
-// checkSuccessor returns an error if next cannot follow p without a restore.
+// checkSuccessor returns an error if next shows that etcd was restored since p.
 func (p position) checkSuccessor(next *etcdserverpb.ResponseHeader) error {
 	switch term := p.terms[next.MemberId]; {
 	case next.Revision < p.revision:

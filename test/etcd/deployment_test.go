@@ -18,6 +18,7 @@ type deployment struct {
 }
 
 func startDeployment(c *cluster, config clientv3.Config) *deployment {
+	config.DialTimeout = waitTimeout // it also limits the first renewal of a lease
 	d := &deployment{config: config, clients: make(map[string]*countingClient)}
 	d.mirror = startMirror(c.t, d.dial(c.t, "mirror"))
 	for _, name := range []string{"a", "b"} {

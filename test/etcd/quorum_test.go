@@ -14,12 +14,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/grpc"
+
+	"example.com/typedqueue/contrib/etcd"
 )
 
 // A node without a leader can only hold a request until it times out, so every
@@ -100,6 +103,25 @@ func TestOnlyRequestsThatNeedLeaderWaitForOne(t *testing.T) {
 	c := &cluster{t: t, client: client}
 	c.putObjects(1, "x")
 	c.waitReconciled()
+}
+
+// The client sends requests to the nodes in turn, so a list that needed three in a
+// row to succeed would never get past one stalled node.
+func TestSourceListsDespiteStalledNode(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	c.putObjects(1, "x")
+
+	var requests atomic.Int64
+	stallEveryThird := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if requests.Add(1)%3 == 0 {
+			<-ctx.Done()
+		}
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+	config := etcd.ClientConfig(c.addr())
+	config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(stallEveryThird))
+	startMirror(t, dialConfig(t, config)).waitInSync(c)
 }
 
 // A node is one of three etcd servers. Clients reach it directly, and its peers

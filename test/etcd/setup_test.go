@@ -163,7 +163,7 @@ func behindGRPCProxy(c *cluster, endpoint string) clientv3.Config {
 		addr = listener.Addr().String()
 		listener.Close()
 
-		cmd := exec.CommandContext(c.t.Context(), program, "grpc-proxy", "start",
+		cmd := exec.Command(program, "grpc-proxy", "start",
 			"--listen-addr", addr,
 			"--endpoints", endpoint,
 			"--data-dir", c.t.TempDir())
@@ -181,7 +181,10 @@ func startAndWaitForLog(t *testing.T, cmd *exec.Cmd, text string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	t.Cleanup(func() { cmd.Wait() })
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
 
 	var line string
 	for lines := bufio.NewScanner(log); lines.Scan(); {
