@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -96,43 +94,42 @@ func (m *monitor) checkPosition(ctx context.Context) error {
 	// was known before it was sent. It need not reflect those that came later.
 	h := m.history.Load()
 	known := h.latest()
+	current, err := m.readPosition(ctx)
+	if err == nil && current.term < known.term {
+		// A node that has caught up from a snapshot reports its old term until the
+		// next write. The client sends this read to the next node.
+		current, err = m.readPosition(ctx)
+	}
+
+	switch {
+	case err != nil:
+		return err
+	case current.revision < known.revision:
+		err = fmt.Errorf("revision went backward from %d to %d: %w", known.revision, current.revision, errRestored)
+	case current.term < known.term:
+		err = fmt.Errorf("term went backward from %d to %d: %w", known.term, current.term, errRestored)
+	default:
+		h.observe(current)
+		return nil
+	}
+	m.history.CompareAndSwap(h, newHistory())
+	h.end(err)
+	return err
+}
+
+func (m *monitor) readPosition(ctx context.Context) (position, error) {
 	resp, err := m.client.Get(ctx, m.key, clientv3.WithCountOnly())
 	if err != nil {
-		return fmt.Errorf("etcd: read %q: %w", m.key, err)
+		return position{}, fmt.Errorf("etcd: read %q: %w", m.key, err)
 	}
-
-	if err := known.checkSuccessor(resp.Header); err != nil {
-		err = fmt.Errorf("%v: %w", err, errRestored)
-		m.history.CompareAndSwap(h, newHistory())
-		h.end(err)
-		return err
-	}
-	h.observe(resp.Header.Revision, resp.Header)
-	return nil
+	return position{revision: resp.Header.Revision, term: resp.Header.RaftTerm}, nil
 }
 
-// A position is how far a cluster is known to have advanced. After a restore,
-// writes soon pass the old revision, but only elections raise the Raft term.
+// A position is how far etcd has advanced. After a restore, writes soon pass the
+// old revision, but only elections raise the Raft term.
 type position struct {
-	cluster  uint64 // its ID, or zero if unknown
 	revision int64
-
-	// terms has the Raft term of each node. A node that has caught up from a
-	// snapshot reports an older one than the others until the next write.
-	terms map[uint64]uint64
-}
-
-// checkSuccessor returns an error if next shows that etcd was restored since p.
-func (p position) checkSuccessor(next *etcdserverpb.ResponseHeader) error {
-	switch term := p.terms[next.MemberId]; {
-	case next.Revision < p.revision:
-		return fmt.Errorf("revision went backward from %d to %d", p.revision, next.Revision)
-	case next.RaftTerm < term:
-		return fmt.Errorf("term went backward from %d to %d", term, next.RaftTerm)
-	case p.cluster != 0 && next.ClusterId != p.cluster:
-		return fmt.Errorf("cluster ID changed from %x to %x", p.cluster, next.ClusterId)
-	}
-	return nil
+	term     uint64
 }
 
 // A history is a sequence of positions that only grows. A restore ends it.
@@ -146,26 +143,19 @@ type history struct {
 
 func newHistory() *history {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return &history{ctx: ctx, end: cancel, highest: position{terms: make(map[uint64]uint64)}}
+	return &history{ctx: ctx, end: cancel}
 }
 
-// observe records that etcd has reached revision, and what header says about its
-// sender.
-func (h *history) observe(revision int64, header *etcdserverpb.ResponseHeader) {
+// observe records that etcd has reached p.
+func (h *history) observe(p position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-
-	p, node := &h.highest, header.MemberId
-	p.cluster = cmp.Or(p.cluster, header.ClusterId)
-	p.revision = max(p.revision, revision)
-	p.terms[node] = max(p.terms[node], header.RaftTerm)
+	h.highest.revision = max(h.highest.revision, p.revision)
+	h.highest.term = max(h.highest.term, p.term)
 }
 
 func (h *history) latest() position {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-
-	p := h.highest
-	p.terms = maps.Clone(p.terms)
-	return p
+	return h.highest
 }
