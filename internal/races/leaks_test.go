@@ -1,6 +1,7 @@
 package races
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -14,8 +15,10 @@ import (
 func TestPropertyRacesLeakNothing(t *testing.T) {
 	subjects := []*subject{
 		queueLeakSubject(),
-		collectionLeakSubject("FIFO", func() trackedCollection { return typedqueue.NewFIFO(sameKey) }),
-		collectionLeakSubject("DeltaFIFO", func() trackedCollection { return typedqueue.NewDeltaFIFO(sameKey) }),
+		fifoLeakSubject("FIFO", func() trackedFIFO[*check.Tracked] { return typedqueue.NewFIFO(sameKey) }),
+		fifoLeakSubject("DeltaFIFO", func() trackedFIFO[typedqueue.Deltas[*check.Tracked]] {
+			return typedqueue.NewDeltaFIFO(sameKey)
+		}),
 		collectionLeakSubject("Store", func() trackedCollection {
 			s := typedqueue.NewStore(sameKey)
 			typedqueue.NewIndex(s, func(obj *check.Tracked) []*check.Tracked { return []*check.Tracked{obj} })
@@ -94,4 +97,30 @@ func collectionLeakSubject(name string, create func() trackedCollection) *subjec
 			report("the reachable objects are", tracker.Reachable())
 		},
 	}
+}
+
+// A trackedFIFO is a FIFO or DeltaFIFO. P is what its Pop delivers.
+type trackedFIFO[P any] interface {
+	trackedCollection
+	Pop(context.Context, func(string, P, bool) error) error
+	ShutDown()
+}
+
+func fifoLeakSubject[P any](name string, create func() trackedFIFO[P]) *subject {
+	var q trackedFIFO[P]
+	s := collectionLeakSubject(name, func() trackedCollection {
+		q = create()
+		return q
+	})
+	s.writes = append(s.writes, action("ShutDown()", func() { q.ShutDown() }))
+
+	// An object that is still pending would hide its own leak.
+	inspect := s.inspect
+	s.inspect = func(report func(string, any)) {
+		for q.Len() > 0 {
+			q.Pop(context.Background(), func(string, P, bool) error { return nil })
+		}
+		inspect(report)
+	}
+	return s
 }
