@@ -97,7 +97,7 @@ func (m *monitor) checkPosition(ctx context.Context) error {
 	current, err := m.readPosition(ctx)
 	if err == nil && current.term < known.term {
 		// A node that has caught up from a snapshot reports its old term until the
-		// next write. The client sends this read to the next node.
+		// next write. A second read usually goes to another node.
 		current, err = m.readPosition(ctx)
 	}
 
