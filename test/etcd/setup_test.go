@@ -70,7 +70,7 @@ func testEviction(t *testing.T, setup setup) {
 	c := startCluster(t)
 	c.putObjects(10, "x")
 	d := startDeployment(c, setup(c, c.addr()))
-	time.Sleep(3 * tokenTTL)
+	time.Sleep(3 * tokenTTL) // polling for the token's expiry would renew it
 
 	c.do(clientv3.OpDelete(prefixes.Members, clientv3.WithPrefix()))
 	for _, r := range d.replicas {
