@@ -115,7 +115,7 @@ func sameVersion(a, b file) bool {
 }
 
 // timeUntilQuiet returns how long it will be until f has been unchanged for the
-// given period. An Informer ignores updates that are Equal, so in its Store,
+// given period. An Informer ignores updates that are Equal, so in its cache,
 // f.seenAt is when this version first appeared.
 func (f file) timeUntilQuiet(period time.Duration) time.Duration {
 	if current, err := statFile(f.path); err == nil && !sameVersion(f, current) {
