@@ -156,7 +156,7 @@ func connected(client *clientv3.Client) bool {
 }
 
 // ping waits up to requestTimeout for etcd to respond to a request for key. Any
-// response will do, even an error.
+// response will do, even an error, unless it says that etcd is unavailable.
 //
 // It uses gRPC directly because clientv3 reduces every connection problem to
 // "context deadline exceeded", which does not tell an operator what to fix.
@@ -171,7 +171,7 @@ func ping(ctx context.Context, client *clientv3.Client, key string) error {
 
 	req := &etcdserverpb.RangeRequest{Key: []byte(key), CountOnly: true}
 	_, err := etcdserverpb.NewKVClient(conn).Range(ctx, req, grpc.WaitForReady(true))
-	if err != nil && ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil || status.Code(err) == codes.Unavailable {
 		endpoints := strings.Join(client.Endpoints(), ", ")
 		return fmt.Errorf("etcd: no response from %s: %w", endpoints, err)
 	}
