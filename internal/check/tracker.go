@@ -3,6 +3,7 @@ package check
 import (
 	"runtime"
 	"slices"
+	"strconv"
 	"weak"
 )
 
@@ -14,6 +15,9 @@ type Tracker struct {
 
 // A Tracked is a value that a [Tracker] has made.
 type Tracked struct{ Name string }
+
+// GoString returns v's name, quoted.
+func (v *Tracked) GoString() string { return strconv.Quote(v.Name) }
 
 // Get returns the value with the given name, and makes it if there is none.
 func (t *Tracker) Get(name string) *Tracked {

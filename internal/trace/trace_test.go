@@ -1,0 +1,100 @@
+package trace_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"example.com/typedqueue/internal/check"
+	"example.com/typedqueue/internal/trace"
+)
+
+// The property has to fail, so it runs in a child process.
+func TestFailurePrintsShrunkProgram(t *testing.T) {
+	tests := map[string]struct {
+		fail func(*rapid.T)
+		want string
+	}{
+		"Fatal": {
+			fail: func(t *rapid.T) {
+				time.Sleep(time.Minute)
+				t.Fatal("too long")
+			},
+			want: "time.Sleep(time.Minute)\n// FAIL: too long\n",
+		},
+		"Error": {
+			fail: func(t *rapid.T) {
+				t.Error("too long")
+				time.Sleep(time.Minute)
+				trace.Logf(t, "afterFailure()")
+			},
+			want: "// FAIL: too long\n",
+		},
+		"panic": {
+			fail: func(*rapid.T) { panic("too long") },
+			want: "// FAIL: too long\n",
+		},
+	}
+	const calls = "f(func() { // a comment\n\ttime.Sleep(3*time.Second)\n\tg(\"a\")\n})\n"
+
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			if os.Getenv("TRACE_TEST_CHILD") != "" {
+				trace.Check(t, func(t *rapid.T) {
+					seconds := rapid.IntRange(0, 1000).Draw(t, "seconds")
+					trace.Logf(t, "f(func() { // a comment")
+					for range seconds {
+						time.Sleep(time.Second)
+					}
+					trace.Logf(t, "g(%v)", "a")
+					trace.Logf(t, "})")
+					if seconds >= 3 {
+						test.fail(t)
+					}
+				})
+				return
+			}
+
+			cmd := exec.Command(os.Args[0], "-test.run", t.Name(), "-rapid.nofailfile", "-rapid.shrinktime=1h")
+			cmd.Env = append(cmd.Environ(), "TRACE_TEST_CHILD=1")
+			output, err := cmd.Output()
+			if err == nil {
+				t.Fatal("the property passed, want a failure")
+			}
+			unindented := strings.ReplaceAll(string(output), "    ", "")
+			_, program, _ := strings.Cut(unindented, "Failed test output:\n")
+			program, _, _ = strings.Cut(program, "FAIL\n")
+			check.Equal(t, "program", program, calls+test.want)
+		})
+	}
+}
+
+type named struct{}
+
+func (named) GoString() string { return "x" }
+
+func TestFormatReturnsGo(t *testing.T) {
+	for want, v := range map[string]any{
+		`nil`:                                  nil,
+		`"a"`:                                  "a",
+		`q`:                                    trace.Code("q"),
+		`errors.New("boom")`:                   errors.New("boom"),
+		`0`:                                    time.Duration(0),
+		`time.Second`:                          time.Second,
+		`-1*time.Second`:                       -time.Second,
+		`90*time.Minute`:                       90 * time.Minute,
+		`1500*time.Millisecond`:                1500 * time.Millisecond,
+		`2*time.Second - time.Nanosecond`:      2*time.Second - 1,
+		`7*time.Nanosecond`:                    time.Duration(7),
+		`[]string{}`:                           []string(nil),
+		`[]named{x, x}`:                        []named{{}, {}},
+		`map[int]Duration{1: 0, 2: time.Hour}`: map[int]time.Duration{2: time.Hour, 1: 0},
+	} {
+		check.Equal(t, "Format()", trace.Format(v), want)
+	}
+}
