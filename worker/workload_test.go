@@ -73,6 +73,7 @@ type workload struct {
 	method   string        // one of runMethods
 	results  []error       // to draw from for an item's first attempts; later ones succeed
 	patience time.Duration // between the last addition and the cancellation of the run
+	linger   time.Duration // between that and the return of the producer, which goes on adding
 
 	// What has happened.
 	mu         sync.Mutex              // guards calls and attempts during the run
@@ -111,18 +112,28 @@ func drawWorkload(t *rapid.T) *workload {
 	}
 }
 
-// checkEachMethod checks property for the workloads of each of the given ways to run.
-func checkEachMethod(t *testing.T, methods []string, property func(*rapid.T, *workload)) {
+// forEachMethod checks property for each of the given ways to run.
+func forEachMethod(t *testing.T, methods []string, property func(t *rapid.T, method string)) {
 	for _, method := range methods {
 		t.Run(method, func(t *testing.T) {
-			checkProperty(t, func(t *rapid.T) {
-				w := drawWorkload(t)
-				w.method = method
-				property(t, w)
-			})
+			checkProperty(t, func(t *rapid.T) { property(t, method) })
 		})
 	}
 }
+
+// checkEachMethod is like forEachMethod for workloads, whose producers may be slow to stop.
+func checkEachMethod(t *testing.T, methods []string, property func(*rapid.T, *workload)) {
+	forEachMethod(t, methods, func(t *rapid.T, method string) {
+		w := drawWorkload(t)
+		w.method = method
+		if hasProducer(method) {
+			w.linger = pickOne(t, "linger", 0, 1500*time.Millisecond, 5500*time.Millisecond)
+		}
+		property(t, w)
+	})
+}
+
+func hasProducer(method string) bool { return method == "RunWhile" || method == "Serve" }
 
 // run runs the workload to its end, and returns w.
 func (w *workload) run(t *rapid.T) *workload {
@@ -135,12 +146,11 @@ func (w *workload) run(t *rapid.T) *workload {
 	ctx, cancel := context.WithCancel(context.Background())
 	returned := make(chan error, 1)
 	go func() {
-		err := runPool(ctx, w.pool, w.method)
+		err := runPool(ctx, w.pool, w.method, w.linger)
 		w.returnedAt = check.Elapsed()
 		returned <- err
 	}()
 	defer func() { // even if rapid abandons the test case
-		w.canceledAt = check.Elapsed()
 		cancel()
 		w.err = <-returned
 		time.Sleep(ampleTime) // for anything that outlives the run to show
@@ -154,13 +164,20 @@ func (w *workload) run(t *rapid.T) *workload {
 		}
 	}
 	check.Advance(w.patience + time.Microsecond)
+	w.canceledAt = check.Elapsed()
+	cancel()
+	for range w.linger / time.Second {
+		check.Advance(time.Second + time.Microsecond)
+		w.add(t)
+	}
 	return w
 }
 
-// runPool runs p in the given way. Any producer returns nil once it is canceled.
-func runPool(ctx context.Context, p *worker.Pool[int], method string) error {
+// runPool runs p in the given way. Any producer returns nil, linger after it is canceled.
+func runPool(ctx context.Context, p *worker.Pool[int], method string, linger time.Duration) error {
 	produce := func(ctx context.Context) error {
 		<-ctx.Done()
+		time.Sleep(linger)
 		return nil
 	}
 	switch method {
@@ -173,6 +190,13 @@ func runPool(ctx context.Context, p *worker.Pool[int], method string) error {
 	default:
 		return p.Serve(ctx, produce)
 	}
+}
+
+// refusesToRun reports whether p panics because it is running already.
+func refusesToRun(p *worker.Pool[int], method string) bool {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return check.PanicValue(func() { runPool(ctx, p, method, 0) }) == "typedqueue: Pool is running already"
 }
 
 // add adds some items in one of several ways, and records those that are accepted.
