@@ -171,7 +171,7 @@ func ping(ctx context.Context, client *clientv3.Client, key string) error {
 
 	req := &etcdserverpb.RangeRequest{Key: []byte(key), CountOnly: true}
 	_, err := etcdserverpb.NewKVClient(conn).Range(ctx, req, grpc.WaitForReady(true))
-	if err != nil && ctx.Err() != nil || status.Code(err) == codes.Unavailable {
+	if (err != nil && ctx.Err() != nil) || status.Code(err) == codes.Unavailable {
 		endpoints := strings.Join(client.Endpoints(), ", ")
 		return fmt.Errorf("etcd: no response from %s: %w", endpoints, err)
 	}
