@@ -57,12 +57,16 @@ var units = []struct {
 	{"time.Minute", time.Minute},
 	{"time.Second", time.Second},
 	{"time.Millisecond", time.Millisecond},
+	{"time.Microsecond", time.Microsecond},
 }
 
 // formatDuration returns d in the largest unit that divides it.
 func formatDuration(d time.Duration) string {
 	if d == 0 {
 		return "0"
+	}
+	if rest := d % time.Millisecond; d > rest && 0 < rest && rest <= time.Microsecond { // just after a deadline
+		return formatDuration(d-rest) + " + " + formatDuration(rest)
 	}
 	for _, unit := range units {
 		switch {

@@ -15,9 +15,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
+
+	"example.com/typedqueue/internal/check"
 )
 
 // Check is like [rapid.Check], but runs each test case in a synctest bubble, and
@@ -82,22 +85,56 @@ func run(t *rapid.T, out io.Writer, property func(*rapid.T)) {
 // Logf may be called from any goroutine. It does nothing once the case has failed,
 // or if [Check] is not running it.
 func Logf(t *rapid.T, format string, args ...any) {
+	if p := printerOf(t); p != nil {
+		p.print(sprintf(format, args))
+	}
+}
+
+// Eventf is like [Logf] for something that happens while the program waits. It adds
+// a comment with the time since the start of the case, which takes the place of a sleep:
+//
+//	// 1.5s: Process(0) returns nil
+func Eventf(t *rapid.T, format string, args ...any) {
+	if p := printerOf(t); p != nil {
+		p.printUntil(time.Now(), fmt.Sprintf("// %v: %s", check.Elapsed(), sprintf(format, args)))
+	}
+}
+
+// Advance is like [check.Advance], but prints the sleep before the events during it.
+func Advance(t *rapid.T, d time.Duration) {
+	if p := printerOf(t); p != nil && d > 0 {
+		synctest.Wait() // for the events that take no time
+		p.print("")     // for any earlier sleep
+		p.printUntil(time.Now().Add(d), "time.Sleep("+Format(d)+")")
+	}
+	check.Advance(d)
+}
+
+// Enabled reports whether [Logf] would print. Use it to skip costly preparation.
+func Enabled(t *rapid.T) bool { return printerOf(t) != nil }
+
+// printerOf returns the printer of t's test case, or nil if nothing is to be printed.
+func printerOf(t *rapid.T) *printer {
 	p, ok := printers.Load(t)
 	if !ok || t.Failed() {
-		return
+		return nil
 	}
+	return p.(*printer)
+}
+
+func sprintf(format string, args []any) string {
 	formatted := make([]any, len(args))
 	for i, arg := range args {
 		formatted[i] = Format(arg)
 	}
-	p.(*printer).print(fmt.Sprintf(format, formatted...))
+	return fmt.Sprintf(format, formatted...)
 }
 
 // A printer prints the program of one test case.
 type printer struct {
 	mu    sync.Mutex // guards the fields below
 	out   io.Writer
-	last  time.Time // when the previous line was printed
+	last  time.Time // the lines so far account for the time until then
 	depth int       // the number of open braces
 }
 
@@ -112,6 +149,17 @@ func (p *printer) print(line string) {
 	}
 	if line != "" {
 		p.printLocked(line)
+	}
+}
+
+// printUntil prints a line that accounts for the time until end.
+func (p *printer) printUntil(end time.Time, line string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.printLocked(line)
+	if end.After(p.last) {
+		p.last = end
 	}
 }
 

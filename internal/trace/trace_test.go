@@ -35,6 +35,18 @@ func TestFailurePrintsShrunkProgram(t *testing.T) {
 			},
 			want: "// FAIL: too long\n",
 		},
+		"events": {
+			fail: func(t *rapid.T) {
+				go trace.Eventf(t, "before")
+				time.AfterFunc(time.Second, func() { trace.Eventf(t, "during %v", "a") })
+				trace.Advance(t, time.Minute)
+				trace.Logf(t, "wait()")
+				time.Sleep(time.Second)
+				trace.Eventf(t, "after")
+				t.Fatal("too long")
+			},
+			want: "// 3s: before\ntime.Sleep(time.Minute)\n// 4s: during \"a\"\nwait()\n// 1m4s: after\n// FAIL: too long\n",
+		},
 		"panic": {
 			fail: func(*rapid.T) { panic("too long") },
 			want: "// FAIL: too long\n",
@@ -90,6 +102,7 @@ func TestFormatReturnsGo(t *testing.T) {
 		`90*time.Minute`:                       90 * time.Minute,
 		`1500*time.Millisecond`:                1500 * time.Millisecond,
 		`2*time.Second - time.Nanosecond`:      2*time.Second - 1,
+		`time.Hour + time.Microsecond`:         time.Hour + time.Microsecond,
 		`7*time.Nanosecond`:                    time.Duration(7),
 		`[]string{}`:                           []string(nil),
 		`[]named{x, x}`:                        []named{{}, {}},
