@@ -3,6 +3,7 @@ package worker_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"log/slog"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"example.com/typedqueue"
 	"example.com/typedqueue/internal/check"
+	"example.com/typedqueue/internal/trace"
 	"example.com/typedqueue/worker"
 )
 
@@ -41,25 +43,26 @@ const (
 )
 
 // drawPool returns a pool with random settings, but no function to call. Its backoff
-// is 1s, 2s and then 4s.
+// is 1s, 2s and then 4s. Each setting shrinks toward its default.
 func drawPool(t *rapid.T) *worker.Pool[int] {
 	p := &worker.Pool[int]{
-		Workers:      pickOne(t, "Workers", 2, 0, 3),
-		Capacity:     pickOne(t, "Capacity", 3, 0, 6, 1),
+		Workers:      pickOne(t, "Workers", 0, 2, 3),
+		Capacity:     pickOne(t, "Capacity", 0, 3, 6, 1),
 		BatchSize:    pickOne(t, "BatchSize", 0, 3, 0, 2),
 		BatchWait:    pickOne(t, "BatchWait", 0, 2250*time.Millisecond),
 		MaxAttempts:  pickOne(t, "MaxAttempts", 0, 2, 0, 1, 3),
 		MaxRetryTime: pickOne(t, "MaxRetryTime", 0, 3*time.Second, time.Second),
 		RetryOnAdd:   pickOne(t, "RetryOnAdd", false, true),
 		Timeout:      pickOne(t, "Timeout", 0, 1600*time.Millisecond),
-		GracePeriod:  pickOne(t, "GracePeriod", 2750*time.Millisecond, 0, 2750*time.Millisecond),
+		GracePeriod:  pickOne(t, "GracePeriod", 0, 2750*time.Millisecond, 2750*time.Millisecond),
 		RateLimit:    drawRateLimit(t),
 		Limiter:      typedqueue.NewItemExponentialFailureRateLimiter[int](time.Second, 4*time.Second),
 		Logger:       slog.New(slog.DiscardHandler),
 	}
-	if groups := pickOne(t, "groups", 2, 0, 3); groups > 0 {
+	groups, maxPerGroup := pickOne(t, "groups", 0, 2, 3), pickOne(t, "MaxPerGroup", 0, 1, 2)
+	if groups > 0 {
 		p.GroupBy = func(item int) string { return strconv.Itoa(item % groups) }
-		p.MaxPerGroup = pickOne(t, "MaxPerGroup", 1, 2, 0)
+		p.MaxPerGroup = maxPerGroup
 	}
 	return p
 }
@@ -95,10 +98,15 @@ type call struct {
 // An attempt is one item's share of a call.
 type attempt struct {
 	*call
+	item       int
 	result     error
 	callbacks  []string      // the names of those that have reported it
 	reportedAt time.Duration // when the last of them returned
 	discarded  bool          // according to OnFailure
+}
+
+func (a *attempt) String() string {
+	return fmt.Sprintf("the attempt on item %d at %v", a.item, a.start)
 }
 
 func drawWorkload(t *rapid.T) *workload {
@@ -116,7 +124,7 @@ func drawWorkload(t *rapid.T) *workload {
 func forEachMethod(t *testing.T, methods []string, property func(t *rapid.T, method string)) {
 	for _, method := range methods {
 		t.Run(method, func(t *testing.T) {
-			checkProperty(t, func(t *rapid.T) { property(t, method) })
+			trace.Check(t, func(t *rapid.T) { property(t, method) })
 		})
 	}
 }
@@ -141,34 +149,38 @@ func (w *workload) run(t *rapid.T) *workload {
 	if w.method == "Serve" && w.pool.GracePeriod == 0 {
 		w.pool.GracePeriod = 7750 * time.Millisecond
 	}
-	w.add(t) // or RunUntilIdle would return at once
+	tracePool(t, w.pool)
+	w.add(t, drawAddition(t)) // or RunUntilIdle would return at once
 
 	ctx, cancel := context.WithCancel(context.Background())
 	returned := make(chan error, 1)
+	trace.Logf(t, "go %v", runCode(w.method, w.linger))
 	go func() {
 		err := runPool(ctx, w.pool, w.method, w.linger)
+		trace.Eventf(t, "%v returns %v", trace.Code(w.method), brief{err})
 		w.returnedAt = check.Elapsed()
 		returned <- err
 	}()
 	defer func() { // even if rapid abandons the test case
 		cancel()
+		trace.Advance(t, 2*ampleTime) // for the run to end, and anything that outlives it to show
 		w.err = <-returned
-		time.Sleep(ampleTime) // for anything that outlives the run to show
 	}()
 
 	// Each step comes in a microsecond of its own, and so cannot tie with a deadline.
-	for _, pause := range rapid.SliceOfN(anyDelay, 0, 20).Draw(t, "pauses") {
-		check.Advance(pause + time.Microsecond)
+	for _, a := range anyAdditions.Draw(t, "additions") {
+		trace.Advance(t, a.pause+time.Microsecond)
 		if len(returned) == 0 {
-			w.add(t)
+			w.add(t, a)
 		}
 	}
-	check.Advance(w.patience + time.Microsecond)
+	trace.Advance(t, w.patience+time.Microsecond)
 	w.canceledAt = check.Elapsed()
+	trace.Logf(t, "cancel(ctx) // at %v", brief{w.canceledAt})
 	cancel()
 	for range w.linger / time.Second {
-		check.Advance(time.Second + time.Microsecond)
-		w.add(t)
+		trace.Advance(t, time.Second+time.Microsecond)
+		w.add(t, drawAddition(t))
 	}
 	return w
 }
@@ -199,21 +211,48 @@ func refusesToRun(p *worker.Pool[int], method string) bool {
 	return check.PanicValue(func() { runPool(ctx, p, method, 0) }) == "typedqueue: Pool is running already"
 }
 
-// add adds some items in one of several ways, and records those that are accepted.
-func (w *workload) add(t *rapid.T) {
-	items := []int{anyItem.Draw(t, "item")}
-	switch pickOne(t, "addition", "AddAll", "AddWithPriority", "TryAdd") {
+// An addition is a step of a workload. It is drawn whole, so that shrinking can remove it.
+type addition struct {
+	pause    time.Duration // before it
+	method   string
+	items    []int // several only for AddAll
+	priority int   // for AddWithPriority
+}
+
+var (
+	anyItems     = rapid.SliceOf(anyItem)
+	anyAddMethod = rapid.SampledFrom([]string{"AddAll", "AddWithPriority", "TryAdd"})
+	anyAdditions = rapid.SliceOfN(rapid.Custom(drawAddition), 0, 20)
+)
+
+func drawAddition(t *rapid.T) addition {
+	a := addition{pause: anyDelay.Draw(t, "pause"), items: []int{anyItem.Draw(t, "item")}, method: anyAddMethod.Draw(t, "method")}
+	switch a.method {
 	case "AddAll":
-		items = append(items, rapid.SliceOf(anyItem).Draw(t, "more items")...)
-		w.pool.AddAll(items...)
+		a.items = append(a.items, anyItems.Draw(t, "more items")...)
 	case "AddWithPriority":
-		w.pool.AddWithPriority(items[0], pickOne(t, "priority", 1, -1))
+		a.priority = pickOne(t, "priority", 1, -1)
+	}
+	return a
+}
+
+// add makes an addition now, and records its items if they are accepted.
+func (w *workload) add(t *rapid.T, a addition) {
+	switch a.method {
+	case "AddAll":
+		trace.Logf(t, "p.AddAll(%v)", itemList{a.items})
+		w.pool.AddAll(a.items...)
+	case "AddWithPriority":
+		trace.Logf(t, "p.AddWithPriority(%v, %v)", a.items[0], a.priority)
+		w.pool.AddWithPriority(a.items[0], a.priority)
 	case "TryAdd":
-		if w.pool.TryAdd(items[0]) != nil {
+		trace.Logf(t, "p.TryAdd(%v)", a.items[0])
+		if err := w.pool.TryAdd(a.items[0]); err != nil {
+			trace.Eventf(t, "TryAdd returns %v", brief{err})
 			return
 		}
 	}
-	for _, item := range items {
+	for _, item := range a.items {
 		w.added[item] = append(w.added[item], check.Elapsed())
 	}
 }
@@ -222,30 +261,45 @@ func (w *workload) setCallbacks(t *rapid.T) {
 	// The workers cannot draw, so their results are drawn now.
 	results := make(map[int][]error)
 	latencies := make(map[int]time.Duration)
+	anyResults := rapid.SliceOfN(rapid.SampledFrom(w.results), 0, 6)
 	for _, item := range allItems {
-		results[item] = rapid.SliceOfN(rapid.SampledFrom(w.results), 0, 6).Draw(t, "results")
+		results[item] = anyResults.Draw(t, "results")
 		latencies[item] = time.Second + anyDelay.Draw(t, "latency")
 	}
-	process := func(ctx context.Context, items ...int) worker.ItemErrors[int] {
+	process := func(ctx context.Context, items []int) error {
+		trace.Eventf(t, "%v starts", processCall{w.pool, items})
 		c := &call{items: items, start: check.Elapsed(), end: check.Elapsed() + latencies[items[0]]}
 		errs := w.recordCall(c, results)
 		sleepOrDone(ctx, c.end-c.start)
 		if ctx.Err() != nil {
+			trace.Eventf(t, "the context of %v is done", processCall{w.pool, items})
 			c.doneAt = check.Elapsed()
 			time.Sleep(c.end - c.doneAt)
 		}
-		return errs
+
+		var err error = errs
+		if w.pool.ProcessBatch == nil {
+			err = errs[items[0]]
+		}
+		trace.Eventf(t, "%v returns %v", processCall{w.pool, items}, brief{err})
+		return err
 	}
 
 	p := w.pool
 	if p.BatchSize > 0 {
-		p.ProcessBatch = func(ctx context.Context, items []int) error { return process(ctx, items...) }
+		p.ProcessBatch = process
 	} else {
 		p.BatchSize = 2 // has no effect on Process
-		p.Process = func(ctx context.Context, item int) error { return process(ctx, item)[item] }
+		p.Process = func(ctx context.Context, item int) error { return process(ctx, []int{item}) }
 	}
-	p.OnDone = func(item int, _, _ time.Duration) { w.recordCallback("OnDone", item) }
-	p.OnFailure = func(f worker.Failure[int]) { w.recordCallback("OnFailure", f.Item).discarded = f.Discarded }
+	p.OnDone = func(item int, _, _ time.Duration) {
+		w.recordCallback("OnDone", item)
+		trace.Eventf(t, "OnDone(%v) returns", item)
+	}
+	p.OnFailure = func(f worker.Failure[int]) {
+		w.recordCallback("OnFailure", f.Item).discarded = f.Discarded
+		trace.Eventf(t, "OnFailure(%v) returns", brief{f})
+	}
 }
 
 // recordCall records c, and returns the next result of each of its items.
@@ -259,7 +313,7 @@ func (w *workload) recordCall(c *call, results map[int][]error) worker.ItemError
 		if n := len(w.attempts[item]); n < len(results[item]) {
 			errs[item] = results[item][n]
 		}
-		w.attempts[item] = append(w.attempts[item], &attempt{call: c, result: errs[item]})
+		w.attempts[item] = append(w.attempts[item], &attempt{call: c, item: item, result: errs[item]})
 	}
 	return errs
 }
@@ -302,6 +356,13 @@ func (w *workload) unfinished() (items []int) {
 		}
 	}
 	return inOrder(items)
+}
+
+// requireFinished checks that no item is unfinished.
+func (w *workload) requireFinished(t *rapid.T) {
+	if items := w.unfinished(); len(items) > 0 {
+		t.Fatalf("item %d was added at %v, but no attempt that started from then on finished it", items[0], last(w.added[items[0]]))
+	}
 }
 
 // discarded returns the items that were discarded, and did not succeed later.
