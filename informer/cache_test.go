@@ -31,3 +31,27 @@ func TestWaitForEndsWithConditionOrContextOrRun(t *testing.T) {
 		check.Equal(t, "end of Run", check.Elapsed(), time.Hour)
 	})
 }
+
+func TestWaitForDoesNotJudgeCacheBeforeInitialSync(t *testing.T) {
+	isGone := func(_ string, exists bool) bool { return !exists }
+	tests := map[string]struct {
+		key             string
+		runFor, timeout time.Duration
+		want            error
+		wantAt          time.Duration
+	}{
+		"object is gone":  {key: "b", runFor: time.Hour, timeout: time.Hour, wantAt: time.Minute},
+		"object exists":   {key: "a", runFor: time.Hour, timeout: 2 * time.Hour, want: errStopped, wantAt: time.Hour},
+		"Run ends first":  {key: "b", runFor: time.Second, timeout: time.Hour, want: errStopped, wantAt: time.Second},
+		"wait ends first": {key: "b", runFor: time.Hour, timeout: time.Second, want: context.DeadlineExceeded, wantAt: time.Second},
+	}
+	for name, tt := range tests {
+		check.Bubble(t, name, func(t *testing.T) {
+			inf := informerListingAfter(time.Minute, "a")
+			go inf.Run(stopAfter(t, tt.runFor))
+
+			check.ErrorIs(t, "WaitFor()", inf.WaitFor(stopAfter(t, tt.timeout), tt.key, isGone), tt.want)
+			check.Equal(t, "time of return", check.Elapsed(), tt.wantAt)
+		})
+	}
+}
