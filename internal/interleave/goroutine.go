@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing/synctest"
 	"time"
@@ -50,8 +51,8 @@ func Advance(d time.Duration) {
 // A goroutine is what a Scheduler knows about one of the program's goroutines.
 type goroutine struct {
 	name     string
-	id       string // the runtime's
-	callback bool   // started not by Scheduler.Go, but by a timer, a context or a go statement
+	id       int  // the runtime's
+	callback bool // started not by Scheduler.Go, but by a timer, a context or a go statement
 
 	at        *point // nil if it is running, blocked on a channel or finished
 	finished  bool   // unknown for a callback
@@ -63,6 +64,12 @@ type goroutine struct {
 // ready reports whether g is paused and could continue.
 func (g *goroutine) ready() bool {
 	return g.at != nil && !g.waiting && (g.at.possible == nil || g.at.possible())
+}
+
+// mayHaveReturned reports whether g has returned, or is a callback that could have
+// done so unnoticed.
+func (g *goroutine) mayHaveReturned() bool {
+	return g.finished || (g.callback && g.locksHeld == 0)
 }
 
 // pauseAt records that g has paused at p, and whether a new step begins there.
@@ -142,10 +149,13 @@ func callerPosition() string {
 	}
 }
 
-func goroutineID() string {
+func goroutineID() int {
 	buf := make([]byte, 32)
 	runtime.Stack(buf, false) // "goroutine 7 [running]: ..."
-	id, _, _ := strings.Cut(string(buf), "[")
+	id, err := strconv.Atoi(strings.Fields(string(buf))[1])
+	if err != nil {
+		panic(err)
+	}
 	return id
 }
 

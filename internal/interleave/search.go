@@ -24,7 +24,8 @@ import (
 //		err := search.Run(t, program)
 //	}
 //
-// Only one Search may run at a time.
+// Only one Search may run at a time. If the program starts several goroutines at once
+// other than with [Scheduler.Go], GOMAXPROCS must be 1.
 type Search struct {
 	// Preemptions limits how often a schedule may switch away from a goroutine
 	// that could continue. Most races need only one or two.

@@ -2,6 +2,7 @@ package interleave
 
 import (
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -143,6 +144,27 @@ func TestTimerCallbackCanBeLate(t *testing.T) {
 		}}
 	})
 	check.Equal(t, "outcomes", got, []string{"call timer ", "timer call "})
+}
+
+func TestScheduleDoesNotDependOnOrderOfArrival(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	for _, late := range []string{"a", "b"} {
+		var l log
+		err := new(Search).Run(t, func(s *Scheduler) {
+			for _, name := range []string{"a", "b"} {
+				go func() {
+					if name == late {
+						time.Sleep(time.Second)
+					}
+					l.write(name)
+				}()
+			}
+			Advance(time.Second)
+			s.Race()
+		})
+		check.ErrorIs(t, "Run()", err, nil)
+		check.Equal(t, "log if "+late+" arrives late", l.text, "ab")
+	}
 }
 
 func TestEndlessLoopIsLivelock(t *testing.T) {
