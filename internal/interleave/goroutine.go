@@ -109,10 +109,6 @@ type point struct {
 // pause blocks the calling goroutine at p until it is resumed, and returns it.
 func pause(p *point) *goroutine {
 	s := current
-	if s.over {
-		return s.running // this is a deferred call in a goroutine that is ending
-	}
-
 	p.commands = make(chan func())
 	s.mu.Lock()
 	s.arrived = append(s.arrived, p)

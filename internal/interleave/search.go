@@ -14,6 +14,7 @@ package interleave
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 )
@@ -58,34 +59,49 @@ func (s *Search) Next() bool {
 	return false
 }
 
-// Run calls program in a new bubble, on the current schedule. It returns an error
-// if the program deadlocks, never ends or panics, or if it uses no lock of this
-// package and so is not under the Scheduler's control.
-func (s *Search) Run(t *testing.T, program func(*Scheduler)) error {
+// Run calls program in a new bubble, on the current schedule, and returns its error.
+// Run also fails if the program deadlocks, never ends, panics or leaves a goroutine
+// behind, or if it uses no lock of this package and so is not under the Scheduler's
+// control.
+func (s *Search) Run(t *testing.T, program func(*Scheduler) error) error {
 	return s.run(t, &Scheduler{search: s}, program)
 }
 
 // Trace is like Run, but also describes the schedule, with a line for each switch.
-func (s *Search) Trace(t *testing.T, program func(*Scheduler)) (lines []string, err error) {
+func (s *Search) Trace(t *testing.T, program func(*Scheduler) error) (lines []string, err error) {
 	scheduler := &Scheduler{search: s, trace: new(trace)}
 	err = s.run(t, scheduler, program)
 	return scheduler.trace.lines, err
 }
 
-var errNoLocks = errors.New("the program does not use package interleave in place of sync")
+var (
+	errNoLocks    = errors.New("the program does not use package interleave in place of sync")
+	errLeftBehind = errors.New("a goroutine is still blocked at the end of the program")
+)
 
-func (s *Search) run(t *testing.T, scheduler *Scheduler, program func(*Scheduler)) error {
+func (s *Search) run(t *testing.T, scheduler *Scheduler, program func(*Scheduler) error) error {
 	current = scheduler
 	defer func() { current = nil }()
 
-	synctest.Test(t, func(*testing.T) {
-		defer scheduler.endGoroutines()
-		program(scheduler)
-	})
+	err := inBubble(t, func() { scheduler.fail(program(scheduler)) })
+	scheduler.fail(err)
 	if !scheduler.sawLock {
 		scheduler.fail(errNoLocks)
 	}
 	return scheduler.err
+}
+
+// inBubble calls f in a new bubble. If f leaves goroutines behind, inBubble returns an
+// error, and they stay blocked for good. Ending them would run their deferred calls,
+// which may panic or wait for one another, and so hide why the run has failed.
+func inBubble(t *testing.T, f func()) (err error) {
+	defer func() {
+		if value := recover(); value != nil { // which is how synctest reports them
+			err = fmt.Errorf("%w: %v", errLeftBehind, value)
+		}
+	}()
+	synctest.Test(t, func(*testing.T) { f() })
+	return nil
 }
 
 // choose returns which of some options the current schedule takes at the given

@@ -29,7 +29,7 @@ func outcomes(t *testing.T, search Search, program func(*log) []func()) []string
 	seen := make(map[string]bool)
 	for search.Next() {
 		var l log
-		err := search.Run(t, func(s *Scheduler) {
+		err := search.Run(t, func(s *Scheduler) error {
 			for _, f := range program(&l) {
 				s.Go("g", func() {
 					Boundary("starts")
@@ -37,6 +37,7 @@ func outcomes(t *testing.T, search Search, program func(*log) []func()) []string
 				})
 			}
 			s.Race()
+			return nil
 		})
 		if err != nil {
 			l.text, _, _ = strings.Cut(err.Error(), ":")
@@ -107,7 +108,7 @@ func TestSignalWithoutLockCanBeMissed(t *testing.T) {
 			func() { done = true; cond.Signal() },
 		}
 	})
-	check.Equal(t, "outcomes", got, []string{"", "returned"})
+	check.Equal(t, "outcomes", got, []string{errLeftBehind.Error(), "returned"})
 }
 
 func TestSerialWaiterGoesNextUnlessItWakesLate(t *testing.T) {
@@ -150,7 +151,7 @@ func TestScheduleDoesNotDependOnOrderOfArrival(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for _, late := range []string{"a", "b"} {
 		var l log
-		err := new(Search).Run(t, func(s *Scheduler) {
+		err := new(Search).Run(t, func(s *Scheduler) error {
 			for _, name := range []string{"a", "b"} {
 				go func() {
 					if name == late {
@@ -161,6 +162,7 @@ func TestScheduleDoesNotDependOnOrderOfArrival(t *testing.T) {
 			}
 			Advance(time.Second)
 			s.Race()
+			return nil
 		})
 		check.ErrorIs(t, "Run()", err, nil)
 		check.Equal(t, "log if "+late+" arrives late", l.text, "ab")

@@ -116,7 +116,7 @@ func wakeUpScenarios(t *testing.T, s *subject) (scenarios []scenario) {
 // blocks reports whether wait blocks if it is the only call in the state of sc.
 func blocks(t *testing.T, sc scenario, wait call) bool {
 	var blocked bool
-	must(t, new(interleave.Search).Run(t, func(s *interleave.Scheduler) {
+	must(t, new(interleave.Search).Run(t, func(s *interleave.Scheduler) error {
 		ctx, cancel := context.WithCancel(context.Background())
 		in := invocation{call: wait, ctx: ctx}
 		s.Go("the set-up", sc.setUp)
@@ -125,7 +125,8 @@ func blocks(t *testing.T, sc scenario, wait call) bool {
 		blocked = !in.returned
 
 		cancel()
-		s.Settle()
+		sc.subject.endCalls(s)
+		return nil
 	}))
 	return blocked
 }

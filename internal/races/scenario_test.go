@@ -61,7 +61,7 @@ func (n *tally) check(t *testing.T, sc scenario) error {
 	for serial := (&interleave.Search{Serial: true}); serial.Next(); {
 		n.schedules++
 		r := newRun(sc, serial)
-		if err := cmp.Or(serial.Run(t, r.program), r.err); err != nil {
+		if err := serial.Run(t, r.program); err != nil {
 			return explain(t, sc, serial, nil)
 		}
 		if !slices.ContainsFunc(allowed, r.outcome.equal) {
@@ -72,7 +72,7 @@ func (n *tally) check(t *testing.T, sc scenario) error {
 	for search := (&interleave.Search{Preemptions: sc.preemptions}); search.Next(); {
 		n.schedules++
 		r := newRun(sc, search)
-		err := cmp.Or(search.Run(t, r.program), r.err)
+		err := search.Run(t, r.program)
 		if err != nil || !slices.ContainsFunc(allowed, r.outcome.equal) {
 			return explain(t, sc, search, allowed)
 		}
@@ -99,7 +99,6 @@ type run struct {
 	over        bool          // no more of them may start
 
 	outcome outcome
-	err     error
 }
 
 // An invocation is a call that a goroutine makes, or is to make.
@@ -133,8 +132,8 @@ func newRun(sc scenario, search *interleave.Search) *run {
 	return &run{scenario: sc, serial: search.Serial}
 }
 
-// program runs the scenario under s, and sets r.outcome and r.err.
-func (r *run) program(s *interleave.Scheduler) {
+// program runs the scenario under s, and sets r.outcome.
+func (r *run) program(s *interleave.Scheduler) error {
 	ctx, cancelAll := context.WithCancel(context.Background())
 	defer cancelAll()
 
@@ -142,17 +141,18 @@ func (r *run) program(s *interleave.Scheduler) {
 	r.startGoroutines(ctx, s)
 	s.Race()
 	r.recordResults()
-	r.err = cmp.Or(r.checkInterrupt(), r.checkBlockedCalls(s))
+	problem := cmp.Or(r.checkInterrupt(), r.checkBlockedCalls(s))
 
 	// The inspection makes calls of its own, which must wake the waiters too.
 	r.over = true
 	r.recordFinalState(s)
-	if err := r.checkBlockedCalls(s); err != nil && r.err == nil {
-		r.err = fmt.Errorf("after the writes of the final inspection, %w", err)
+	if err := r.checkBlockedCalls(s); err != nil && problem == nil {
+		problem = fmt.Errorf("after the writes of the final inspection, %w", err)
 	}
 
 	cancelAll()
-	s.Settle()
+	r.subject.endCalls(s)
+	return problem
 }
 
 func (r *run) startGoroutines(ctx context.Context, s *interleave.Scheduler) {
@@ -271,7 +271,7 @@ func explain(t *testing.T, sc scenario, search *interleave.Search, allowed []out
 	schedule, err := search.Trace(t, r.program)
 
 	problem := "the failure did not happen again, so the code depends on chance"
-	if err := cmp.Or(err, r.err); err != nil {
+	if err != nil {
 		problem = err.Error()
 	} else if len(allowed) > 0 && !slices.ContainsFunc(allowed, r.outcome.equal) {
 		nearest := slices.MinFunc(allowed, func(a, b outcome) int {

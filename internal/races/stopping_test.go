@@ -19,9 +19,9 @@ import (
 func TestPropertyStoppingPoolKeepsItsRules(t *testing.T) {
 	runScheduled(t, runMethods, func(t *testing.T, method *subject) (n tally) {
 		for _, sc := range stopScenarios {
-			n.checkSchedules(t, sc.name, 1, func(s *interleave.Scheduler) error {
+			must(t, n.checkSchedules(t, sc.name, 1, func(s *interleave.Scheduler) error {
 				return raceStop(s, method.name, sc)
-			})
+			}))
 		}
 		return n
 	})
@@ -32,10 +32,7 @@ const (
 	longBackoff = time.Hour
 )
 
-type stopEvent struct {
-	name string
-	do   func(*stoppingPool)
-}
+type stopEvent = event[*stoppingPool]
 
 var (
 	succeeds  = stopEvent{"lets the call succeed", func(p *stoppingPool) { p.results <- nil }}
@@ -81,13 +78,7 @@ type stoppingPool struct {
 	addedTooLate       bool            // for this run
 	failed, discarded  bool            // in the latest attempt
 	returned           bool
-	problem            error
-}
-
-func (p *stoppingPool) require(ok bool, problem string) {
-	if !ok {
-		p.problem = cmp.Or(p.problem, errors.New(problem))
-	}
+	rules
 }
 
 func hasPassed(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
@@ -165,13 +156,7 @@ func raceStop(s *interleave.Scheduler, method string, sc stopScenario) error {
 	for _, event := range sc.before {
 		settle(s, "the set-up", func() { event.do(p) })
 	}
-	for i, event := range sc.racers {
-		s.Go(goroutineName(i), func() {
-			interleave.Boundary(event.name)
-			event.do(p)
-		})
-	}
-	s.Race()
+	race(s, p, separately(sc.racers...))
 
 	// Any further call fails, so that the run has to account for the item.
 	settle(s, "the stop", p.cancelRun)
