@@ -150,6 +150,9 @@ func (w *workload) run(t *rapid.T) *workload {
 		w.pool.GracePeriod = 7750 * time.Millisecond
 	}
 	tracePool(t, w.pool)
+	if w.pool.Process != nil {
+		w.pool.BatchSize = 2 // must have no effect
+	}
 	w.add(t, drawAddition(t)) // or RunUntilIdle would return at once
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -247,8 +250,9 @@ func (w *workload) add(t *rapid.T, a addition) {
 		w.pool.AddWithPriority(a.items[0], a.priority)
 	case "TryAdd":
 		trace.Logf(t, "p.TryAdd(%v)", a.items[0])
-		if err := w.pool.TryAdd(a.items[0]); err != nil {
-			trace.Eventf(t, "TryAdd returns %v", brief{err})
+		err := w.pool.TryAdd(a.items[0])
+		trace.Eventf(t, "TryAdd returns %v", brief{err})
+		if err != nil {
 			return
 		}
 	}
@@ -289,7 +293,6 @@ func (w *workload) setCallbacks(t *rapid.T) {
 	if p.BatchSize > 0 {
 		p.ProcessBatch = process
 	} else {
-		p.BatchSize = 2 // has no effect on Process
 		p.Process = func(ctx context.Context, item int) error { return process(ctx, []int{item}) }
 	}
 	p.OnDone = func(item int, _, _ time.Duration) {
