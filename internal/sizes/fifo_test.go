@@ -66,12 +66,16 @@ func relist(w Workload, keys []int, numbers *counter) (list []object) {
 	return list
 }
 
-// A FIFO delivers the newest object of each key. A key keeps its position through
-// Add and Replace, and goes to the back if it is requeued.
+// A FIFO delivers the newest object of each key, or the merger of them all. A key
+// keeps its position through Add and Replace, and goes to the back if it is requeued.
 func TestPropertyFIFOOfAnySizeKeepsOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := &fifoSubject{owner: owner{t: t}, w: Draw(t), q: typedqueue.NewFIFO(objectKey)}
 		s.replaces = rapid.Bool().Draw(t, "replaces")
+		s.burst = Any.Draw(t, "Adds in a burst")
+		if rapid.Bool().Draw(t, "Merge") {
+			s.q.Merge = func(older, newer object) object { return object{newer.key, 31*older.version + newer.version} }
+		}
 		s.w.Run(s)
 		s.owner.verify()
 	})
@@ -82,6 +86,7 @@ type fifoSubject struct {
 	w        Workload
 	q        *typedqueue.FIFO[int, object]
 	replaces bool
+	burst    int
 
 	numbers counter
 	backlog[object]
@@ -93,6 +98,9 @@ func (s *fifoSubject) Shrink() { s.pop(nil) }
 func (s *fifoSubject) add(key int) {
 	obj := object{key, s.numbers.next()}
 	s.q.Add(obj)
+	if s.has(key) && s.q.Merge != nil {
+		obj = s.q.Merge(s.payloads[key], obj)
+	}
 	s.set(key, obj)
 }
 
@@ -142,6 +150,11 @@ func (s *fifoSubject) replace() {
 func (s *fifoSubject) Verify() {
 	if s.replaces {
 		s.replace()
+	}
+	if s.Len() > 0 {
+		for range s.burst {
+			s.add(s.keys[0])
+		}
 	}
 
 	requireSameSlice(s.t, "Keys()", take(&s.owner, "Keys", s.q.Keys), s.keys)
@@ -352,4 +365,47 @@ func (s *deltaSubject) Verify() {
 		objs = append(objs, s.payloads[key].Newest().Object)
 	}
 	requireSameSlice(s.t, "List()", take(&s.owner, "List", s.q.List), objs)
+}
+
+// HasSynced turns true with the last key of the initial list, however long that is,
+// however often a key is requeued, and whatever arrives in the meantime.
+func TestPropertyListOfAnySizeSyncsAtItsEnd(t *testing.T) {
+	t.Run("FIFO", rapid.MakeCheck(func(t *rapid.T) { syncsAtEndOfList(t, typedqueue.NewFIFO(identity)) }))
+	t.Run("DeltaFIFO", rapid.MakeCheck(func(t *rapid.T) { syncsAtEndOfList(t, typedqueue.NewDeltaFIFO(identity)) }))
+}
+
+// An objectQueue is a FIFO or a DeltaFIFO. P is what its Pop delivers.
+type objectQueue[P any] interface {
+	Add(int)
+	Replace([]int)
+	Pop(context.Context, func(int, P, bool) error) error
+	HasSynced() bool
+	Len() int
+}
+
+func syncsAtEndOfList[P any](t *rapid.T, q objectQueue[P]) {
+	w := Draw(t)
+	failures := Any.Draw(t, "requeues of the first key")
+	list := w.Perm(w.Sizes[0])
+	remaining := typedqueue.SetOf(list...)
+	q.Replace(list)
+
+	for newKey := len(list); q.Len() > 0; newKey++ {
+		requireSame(t, "HasSynced()", q.HasSynced(), remaining.Len() == 0)
+		q.Pop(context.Background(), func(key int, _ P, initial bool) error {
+			requireSame(t, "initial", initial, remaining.Contains(key))
+			switch {
+			case key == list[0] && failures > 0:
+				failures--
+				return typedqueue.ErrRequeue
+			case w.Noisy():
+				q.Add(newKey)
+				return typedqueue.ErrRequeue
+			}
+			remaining.Delete(key)
+			return nil
+		})
+	}
+	requireSame(t, "keys that were not processed", remaining.Len(), 0)
+	requireSame(t, "HasSynced()", q.HasSynced(), true)
 }
