@@ -22,9 +22,6 @@ import (
 // tracePool logs the declaration of p and its nonzero settings, apart from the callbacks
 // and the Logger. Any GroupBy must group the items by a remainder.
 func tracePool(t *rapid.T, p *worker.Pool[int]) {
-	if !trace.Enabled(t) {
-		return
-	}
 	trace.Logf(t, "var p Pool[int]")
 	fields := reflect.ValueOf(p).Elem()
 	for i := range fields.NumField() {
@@ -68,8 +65,6 @@ func runCode(method string, linger time.Duration) trace.Code {
 	}
 	return trace.Code("p." + method + "(ctx)")
 }
-
-// The types below put off formatting until a trace is printed, which is rare.
 
 // A processCall is printed as the call in which pool processes items.
 type processCall struct {

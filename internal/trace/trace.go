@@ -11,7 +11,6 @@ package trace
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"sync"
 	"testing"
@@ -36,46 +35,64 @@ func MakeCheck(property func(*rapid.T)) func(*testing.T) {
 }
 
 // Wrap returns a property for package rapid that runs property as [Check] does.
+//
+// Rapid discards the output of every run but the last, in which it repeats the case
+// that failed. If the failure depends on chance, such as a tie between timers, that
+// run may pass. So every run is recorded, and the latest failure is printed instead.
 func Wrap(property func(*rapid.T)) func(*rapid.T) {
+	var failed string // the program of the latest run that failed
+
 	return func(outer *rapid.T) {
-		// Rapid discards the output of every case but the one that it reports.
-		out := outer.Output()
-		defer func() {
-			if failure := recover(); failure != nil {
-				fmt.Fprintln(out, "// FAIL:", failure)
+		// Rapid does not log the draws within a generator, so the case runs in one.
+		rapid.Custom(func(t *rapid.T) string {
+			program, failure := record(t, property)
+			switch {
+			case failure != nil && !isInvalidCase(failure):
+				program += fmt.Sprintln("// FAIL:", failure)
+				failed = program
+			case failed != "":
+				program = "// The failure depends on chance. This is the latest run that failed.\n" + failed
+			}
+			fmt.Fprint(outer.Output(), program)
+
+			if failure != nil {
 				panic(failure)
 			}
-		}()
-
-		// It does not log the draws within a generator, so the case runs in one.
-		rapid.Custom(func(t *rapid.T) string {
-			rapid.SyncTest(t, func(t *rapid.T) { run(t, out, property) })
-			return "passed"
+			return "passed this time"
 		}).Draw(outer, "case")
 	}
 }
 
-// printers maps the *rapid.T of each case that is being printed to its *printer.
+// isInvalidCase reports whether rapid has only abandoned a case, as it does if the
+// case is skipped or shrinking has left it too few draws.
+func isInvalidCase(failure any) bool {
+	return strings.HasPrefix(fmt.Sprint(failure), "invalid data: ")
+}
+
+// printers maps the *rapid.T of each case that is running to its *printer.
 var printers sync.Map
 
-// run runs one test case, and prints its calls to out.
-func run(t *rapid.T, out io.Writer, property func(*rapid.T)) {
-	if out == io.Discard {
-		property(t)
-		return
-	}
-	p := &printer{out: out, last: time.Now()}
-	printers.Store(t, p)
-	defer printers.Delete(t)
+// record runs one test case in a bubble. It returns the calls that the case has
+// logged, and the panic with which rapid has ended it, if any.
+func record(t *rapid.T, property func(*rapid.T)) (program string, failure any) {
+	p := new(printer)
+	defer func() { program, failure = p.String(), recover() }()
 
-	stopped := true // unless property returns
-	defer func() {
-		if stopped {
-			p.print("") // for the time between the last call and the failure
-		}
-	}()
-	property(t)
-	stopped = false
+	rapid.SyncTest(t, func(t *rapid.T) {
+		p.last = time.Now()
+		printers.Store(t, p)
+		defer printers.Delete(t)
+
+		stopped := true // unless property returns
+		defer func() {
+			if stopped {
+				p.print("") // for the time between the last call and the failure
+			}
+		}()
+		property(t)
+		stopped = false
+	})
+	return
 }
 
 // Logf adds a line to the program of t's test case. Each argument is formatted by
@@ -110,9 +127,6 @@ func Advance(t *rapid.T, d time.Duration) {
 	check.Advance(d)
 }
 
-// Enabled reports whether [Logf] would print. Use it to skip costly preparation.
-func Enabled(t *rapid.T) bool { return printerOf(t) != nil }
-
 // printerOf returns the printer of t's test case, or nil if nothing is to be printed.
 func printerOf(t *rapid.T) *printer {
 	p, ok := printers.Load(t)
@@ -133,9 +147,16 @@ func sprintf(format string, args []any) string {
 // A printer prints the program of one test case.
 type printer struct {
 	mu    sync.Mutex // guards the fields below
-	out   io.Writer
+	out   strings.Builder
 	last  time.Time // the lines so far account for the time until then
 	depth int       // the number of open braces
+}
+
+// String returns what has been printed.
+func (p *printer) String() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.out.String()
 }
 
 // print prints a sleep if time has passed, and then line unless it is empty.
@@ -168,7 +189,7 @@ func (p *printer) printLocked(line string) {
 	if strings.HasPrefix(code, "}") {
 		p.depth--
 	}
-	fmt.Fprintln(p.out, strings.Repeat("\t", p.depth)+line)
+	fmt.Fprintln(&p.out, strings.Repeat("\t", p.depth)+line)
 	if strings.HasSuffix(code, "{") {
 		p.depth++
 	}

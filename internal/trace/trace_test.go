@@ -2,6 +2,7 @@ package trace_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -72,18 +73,51 @@ func TestFailurePrintsShrunkProgram(t *testing.T) {
 				return
 			}
 
-			cmd := exec.Command(os.Args[0], "-test.run", t.Name(), "-rapid.nofailfile", "-rapid.shrinktime=1h")
-			cmd.Env = append(cmd.Environ(), "TRACE_TEST_CHILD=1")
-			output, err := cmd.Output()
-			if err == nil {
-				t.Fatal("the property passed, want a failure")
-			}
-			unindented := strings.ReplaceAll(string(output), "    ", "")
-			_, program, _ := strings.Cut(unindented, "Failed test output:\n")
-			program, _, _ = strings.Cut(program, "FAIL\n")
-			check.Equal(t, "program", program, calls+test.want)
+			check.Equal(t, "program", failInChild(t), calls+test.want)
 		})
 	}
+}
+
+// Rapid repeats a case that has failed, to confirm, shrink and print it. Whichever of
+// those runs is the first to pass, the program is that of one that failed.
+func TestFailureByChancePrintsRunThatFailed(t *testing.T) {
+	for _, failures := range []int{1, 2, 3, 4, 5} {
+		t.Run(fmt.Sprint(failures, "_failures"), func(t *testing.T) {
+			if os.Getenv("TRACE_TEST_CHILD") != "" {
+				runs := 0
+				trace.Check(t, func(t *rapid.T) {
+					rapid.SliceOfN(rapid.IntMin(1), 3, 5).Draw(t, "something to shrink")
+					runs++
+					unlucky := runs <= failures
+					trace.Logf(t, "f() // returns %v", unlucky)
+					if unlucky {
+						t.Fatal("bad luck")
+					}
+				})
+				return
+			}
+
+			const want = "// The failure depends on chance. This is the latest run that failed.\n" +
+				"f() // returns true\n// FAIL: bad luck\n"
+			check.Equal(t, "program", failInChild(t), want)
+		})
+	}
+}
+
+// failInChild runs t in a child process, where it must fail, and returns the program
+// that it prints.
+func failInChild(t *testing.T) string {
+	cmd := exec.Command(os.Args[0], "-test.run", t.Name(), "-rapid.nofailfile", "-rapid.shrinktime=1h")
+	cmd.Env = append(cmd.Environ(), "TRACE_TEST_CHILD=1")
+	output, err := cmd.Output()
+	if err == nil {
+		t.Fatal("the property passed, want a failure")
+	}
+	unindented := strings.ReplaceAll(string(output), "    ", "")
+	_, program, _ := strings.Cut(unindented, "Failed test output:\n")
+	program, _, _ = strings.Cut(program, "FAIL\n")
+	program, _, _ = strings.Cut(program, "trace.go:") // where rapid logs a run that passes
+	return program
 }
 
 type named struct{}
