@@ -21,6 +21,9 @@ import (
 // no model of that, since it compares the code with itself. It tries all the smallest
 // scenarios, and then larger ones that rapid draws.
 func TestPropertyCallsAreAtomic(t *testing.T) {
+	// This test is not parallel, so that it ends before the search for data races begins.
+	t.Cleanup(func() { mayDeadlock = t.Failed() })
+
 	runScheduled(t, subjects(), func(t *testing.T, s *subject) (n tally) {
 		n.checkAll(t, pairScenarios(s))
 		n.checkAll(t, waiterScenarios(s))
@@ -39,7 +42,17 @@ func TestPropertyCallsAreAtomic(t *testing.T) {
 // A call that handles many objects is atomic too, although it is tempting to unlock
 // now and then, so that others need not wait.
 func TestPropertyBulkCallsAreAtomic(t *testing.T) {
+	t.Parallel()
 	runScheduled(t, bulkSubjects(), func(t *testing.T, s *subject) (n tally) {
+		n.checkAll(t, pairScenarios(s))
+		return n
+	})
+}
+
+// A limiter is atomic at its cap too, where it refunds the token that it has just taken.
+func TestPropertyCappedLimitersAreAtomic(t *testing.T) {
+	t.Parallel()
+	runScheduled(t, []*subject{cappedLimiterSubject()}, func(t *testing.T, s *subject) (n tally) {
 		n.checkAll(t, pairScenarios(s))
 		return n
 	})

@@ -14,6 +14,7 @@ import (
 // When many items fall due at once, a Pool handles them in chunks, and may unlock in
 // between. Whatever call comes then, each item becomes ready and is processed once.
 func TestPropertyBacklogBecomesReady(t *testing.T) {
+	t.Parallel()
 	runScheduled(t, []*subject{{name: "worker.Pool"}}, func(t *testing.T, _ *subject) (n tally) {
 		for _, sc := range backlogScenarios() {
 			for _, call := range backlogCalls {

@@ -13,6 +13,7 @@ import (
 // A race leaves nothing reachable that the calls would have released one at a time.
 // Each schedule needs a garbage collection, so these subjects have only a few calls.
 func TestPropertyRacesLeakNothing(t *testing.T) {
+	t.Parallel()
 	subjects := []*subject{
 		queueLeakSubject(),
 		fifoLeakSubject("FIFO", func() trackedFIFO[*check.Tracked] { return typedqueue.NewFIFO(sameKey) }),

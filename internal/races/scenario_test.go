@@ -62,7 +62,7 @@ func (n *tally) check(t *testing.T, sc scenario) error {
 		n.schedules++
 		r := newRun(sc, serial)
 		if err := serial.Run(t, r.program); err != nil {
-			return explain(t, sc, serial, nil)
+			return r.explain(t, serial, err)
 		}
 		if !slices.ContainsFunc(allowed, r.outcome.equal) {
 			allowed = append(allowed, r.outcome)
@@ -72,9 +72,11 @@ func (n *tally) check(t *testing.T, sc scenario) error {
 	for search := (&interleave.Search{Preemptions: sc.preemptions}); search.Next(); {
 		n.schedules++
 		r := newRun(sc, search)
-		err := search.Run(t, r.program)
-		if err != nil || !slices.ContainsFunc(allowed, r.outcome.equal) {
-			return explain(t, sc, search, allowed)
+		if err := search.Run(t, r.program); err != nil {
+			return r.explain(t, search, err)
+		}
+		if !slices.ContainsFunc(allowed, r.outcome.equal) {
+			return r.explain(t, search, r.outcome.notAmong(allowed))
 		}
 	}
 	return nil
@@ -88,6 +90,15 @@ func (o outcome) equal(other outcome) bool { return slices.Equal(o, other) }
 // without returns the lines of o that other lacks.
 func (o outcome) without(other outcome) outcome {
 	return slices.DeleteFunc(slices.Clone(o), func(line string) bool { return slices.Contains(other, line) })
+}
+
+// notAmong returns an error that says how o differs from the nearest of allowed.
+func (o outcome) notAmong(allowed []outcome) error {
+	nearest := slices.MinFunc(allowed, func(a, b outcome) int {
+		return len(o.without(a)) - len(o.without(b))
+	})
+	return fmt.Errorf("the calls cannot have this outcome one at a time. The nearest differs in that:%s",
+		indent(nearest.without(o)))
 }
 
 // A run is one execution of a scenario.
@@ -265,23 +276,11 @@ func (r *run) recordFinalState(s *interleave.Scheduler) {
 	s.Settle()
 }
 
-// explain repeats the current schedule of search, which has failed, and describes it.
-func explain(t *testing.T, sc scenario, search *interleave.Search, allowed []outcome) error {
-	r := newRun(sc, search)
-	schedule, err := search.Trace(t, r.program)
-
-	problem := "the failure did not happen again, so the code depends on chance"
-	if err != nil {
-		problem = err.Error()
-	} else if len(allowed) > 0 && !slices.ContainsFunc(allowed, r.outcome.equal) {
-		nearest := slices.MinFunc(allowed, func(a, b outcome) int {
-			return len(r.outcome.without(a)) - len(r.outcome.without(b))
-		})
-		problem = "the calls cannot have this outcome one at a time. The nearest differs in that:" +
-			indent(nearest.without(r.outcome))
-	}
-	return fmt.Errorf("\nStart:%s\nSchedule:%s\nOutcome:%s\nProblem: %s",
-		indent(sc.describeStart()), indent(schedule), indent(r.outcome), problem)
+// explain describes r, which has had a problem on the current schedule of search.
+func (r *run) explain(t *testing.T, search *interleave.Search, problem error) error {
+	schedule, _ := search.Trace(t, newRun(r.scenario, search).program)
+	return fmt.Errorf("\nStart:%s\nSchedule:%s\nOutcome:%s\nProblem: %w",
+		indent(r.describeStart()), indent(schedule), indent(r.outcome), problem)
 }
 
 // describeStart says how things stand when the race begins.

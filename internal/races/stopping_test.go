@@ -17,6 +17,7 @@ import (
 // However two events interleave with the end of a run, it keeps to its grace period,
 // reports each attempt before the next one and before it returns, and accounts for its work.
 func TestPropertyStoppingPoolKeepsItsRules(t *testing.T) {
+	t.Parallel()
 	runScheduled(t, runMethods, func(t *testing.T, method *subject) (n tally) {
 		for _, sc := range stopScenarios {
 			must(t, n.checkSchedules(t, sc.name, 1, func(s *interleave.Scheduler) error {
