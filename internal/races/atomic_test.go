@@ -14,8 +14,8 @@ import (
 	"example.com/typedqueue/internal/interleave"
 )
 
-// However concurrent calls interleave, their outcome is one that they could have had
-// one at a time, and none deadlocks or misses its wake-up.
+// The outcome of concurrent calls is one that they could have had one at a time, and
+// none deadlocks or misses its wake-up, in any schedule with a preemption or two.
 //
 // The properties of the root package say what calls do one at a time. This one needs
 // no model of that, since it compares the code with itself. It tries all the smallest
