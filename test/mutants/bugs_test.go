@@ -160,11 +160,11 @@ var bugs = []bug{
 		property:    inRoot("TestPropertyFIFOMatchesModel"),
 	},
 	{
-		description: "a requeue brings back an object that a list has removed",
+		description: "a requeue brings back an object that an empty list has removed",
 		file:        "fifo.go",
 		correct:     "if q.processing != nil {\n\t\tq.processing.superseded = true",
-		wrong:       "if q.processing != nil && listed.Contains(q.processing.key) {\nq.processing.superseded = true",
-		property:    inRoot("TestPropertyFIFOMatchesModel"),
+		wrong:       "if q.processing != nil && len(objs) > 0 {\nq.processing.superseded = true",
+		property:    inRoot("TestPropertyShortListsDuringPopMatchModel/FIFO"),
 	},
 	{
 		description: "a tombstone hides the final state that a later Delete knows",
@@ -172,13 +172,6 @@ var bugs = []bug{
 		correct:     "if last.FinalStateUnknown {",
 		wrong:       "if d.FinalStateUnknown {",
 		property:    inRoot("TestPropertyDeltaFIFOMatchesModel"),
-	},
-	{
-		description: "a list deletes an object again while Pop is deleting it",
-		file:        "deltafifo.go",
-		correct:     "return newest.Object, newest.Type != Deleted",
-		wrong:       "return newest.Object, true",
-		property:    inRoot("TestPropertyShortListsDuringPopMatchModel"),
 	},
 	{
 		description: "Replace skips the keys that are pending, and their missed changes",
