@@ -68,11 +68,7 @@ func (w *worker[T]) waitBatch() bool {
 // Capacity or MaxPerGroup has no room.
 func (w *worker[T]) canFillLocked() bool {
 	q := w.queue
-
-	// The split of a failed batch frees Capacity a few items at a time. To take each
-	// few at once would leave the later batches just as small.
-	splitting := q.reserved.Len() > 0
-	outOfRoom := (q.full() && !splitting) || q.ready.cramped > 0
+	outOfRoom := q.full() || q.ready.cramped > 0
 	return q.ready.available < w.batchSize() && !q.finishing && !outOfRoom
 }
 
