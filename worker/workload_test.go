@@ -265,7 +265,7 @@ func (w *workload) setCallbacks(t *rapid.T) {
 	// The workers cannot draw, so their results are drawn now.
 	results := make(map[int][]error)
 	latencies := make(map[int]time.Duration)
-	anyResults := rapid.SliceOfN(rapid.SampledFrom(w.results), 0, 6)
+	anyResults := rapid.SliceOfN(rapid.SampledFrom(w.results), 0, 12)
 	for _, item := range allItems {
 		results[item] = anyResults.Draw(t, "results")
 		latencies[item] = time.Second + anyDelay.Draw(t, "latency")
