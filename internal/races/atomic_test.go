@@ -53,7 +53,10 @@ func TestPropertyBulkCallsAreAtomic(t *testing.T) {
 func TestPropertyCappedLimitersAreAtomic(t *testing.T) {
 	t.Parallel()
 	runScheduled(t, []*subject{cappedLimiterSubject()}, func(t *testing.T, s *subject) (n tally) {
-		n.checkAll(t, pairScenarios(s))
+		for _, sc := range pairScenarios(s) {
+			sc.preemptions = 2 // so that two calls can each stop before their refund
+			must(t, n.check(t, sc))
+		}
 		return n
 	})
 }
