@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing/synctest"
 	"time"
 
@@ -94,6 +95,19 @@ func wipe(s *scriptedServer) {
 	s.version = 0
 }
 
+// emitLate emits a stray event after d, as a goroutine that outlives Watch may. It
+// must be the last step.
+func emitLate(d time.Duration) step {
+	return func(s *scriptedServer) {
+		emit, number := s.emit, s.current.number
+		time.AfterFunc(d, func() {
+			event := revisionEvent{Type: Updated, Object: c1, Version: 9999}
+			trace.Logf(s.t, "emit(%v) // by request %v, which has returned", event, number)
+			emit(event)
+		})
+	}
+}
+
 // A scriptedServer is a ListerWatcher that starts with a1 at version 1, follows
 // scripts, and records what happens. Only the Source's goroutine uses it during run.
 type scriptedServer struct {
@@ -102,6 +116,7 @@ type scriptedServer struct {
 	watches   []script // the run ends when another is needed
 	lists     []script // any further lists succeed at once
 	afterStep func()   // if non-nil, called whenever the Informer has caught up
+	emitters  int      // if positive, this many goroutines emit each event at once
 
 	objects *typedqueue.Store[string, revision]
 	version int
@@ -165,6 +180,9 @@ func (s *scriptedServer) run(limit time.Duration) {
 	s.reflector.Client = s
 	s.informer = New(revisionKey, s.reflector.Source())
 	s.informer.Logger = s.log.Logger()
+	if s.t != nil {
+		s.informer.Logger = discardLogger // no property reads the log, which is costly
+	}
 	s.informer.OnError = func(err error) {
 		trace.Logf(s.t, "// OnError(%v)", err.Error())
 		s.current.reported = append(s.current.reported, err)
@@ -276,7 +294,16 @@ func (s *scriptedServer) send(event revisionEvent) {
 			s.delivered.version = event.Version
 		}
 	}
-	s.emit(event)
+
+	if s.emitters == 0 {
+		s.emit(event)
+		return
+	}
+	var wg sync.WaitGroup
+	for range s.emitters {
+		wg.Go(func() { s.emit(event) })
+	}
+	wg.Wait()
 }
 
 func applyEvent(objects *typedqueue.Store[string, revision], event revisionEvent) {
