@@ -142,13 +142,15 @@ func startCache(t *testing.T, s server, relistInterval time.Duration) *cache {
 	source := func(ctx context.Context, sink informer.Sink[recipes.User]) error {
 		return s.source(relistInterval, &c.watches)(ctx, listCounter{sink, &c.lists})
 	}
-	c.Informer = informer.New(func(u recipes.User) string { return u.Name }, source)
+	c.Informer = informer.New(userName, source)
 	c.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	c.OnError = func(error) { c.failures.Add(1) }
 	c.stop = background(t, 1, func(ctx context.Context) { c.Run(ctx) })
 	waitForCount(t, "lists", &c.lists, 1)
 	return c
 }
+
+func userName(u recipes.User) string { return u.Name }
 
 type listCounter struct {
 	informer.Sink[recipes.User]

@@ -3,12 +3,15 @@ package recipes
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/typedqueue/informer"
 )
+
+const pageSize = 1000
 
 // Redis is an [informer.ListerWatcher] for users in Redis or Valkey. Pass it to
 // [informer.WatchSource]. The users are in a hash, and their changes in a stream,
@@ -20,17 +23,21 @@ import (
 //	EXEC
 //
 // A deletion is the same, with HDEL and the type Deleted.
+//
+// Connect to the primary, and do not use eviction, TTLs or Redis Cluster. A
+// read-only account needs a stream that already has an entry.
 type Redis struct {
 	Client *redis.Client
 }
 
-// List returns all the users, and a version from just before it read them.
+// List returns all the users, and a version from just before it read them. It may
+// miss the users who change meanwhile, but Watch replays those changes.
 func (r Redis) List(ctx context.Context) (users []User, version string, err error) {
 	version, err = r.lastID(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	emails, err := r.Client.HGetAll(ctx, "users").Result()
+	emails, err := r.scan(ctx)
 	if err != nil {
 		return nil, "", err
 	}
@@ -44,7 +51,7 @@ func (r Redis) List(ctx context.Context) (users []User, version string, err erro
 func (r Redis) Watch(ctx context.Context, after string, emit func(informer.Event[User, string])) error {
 	for {
 		// go-redis notices cancellation only between commands, so block briefly.
-		args := &redis.XReadArgs{Streams: []string{"changes"}, ID: after, Count: 1000, Block: time.Second}
+		args := &redis.XReadArgs{Streams: []string{"changes"}, ID: after, Count: pageSize, Block: time.Second}
 		page, err := r.Client.XRead(ctx, args).Result()
 		if err != nil && !errors.Is(err, redis.Nil) { // Nil is an empty page
 			return err
@@ -73,6 +80,31 @@ func (r Redis) Watch(ctx context.Context, after string, emit func(informer.Event
 			after = entry.ID
 		}
 	}
+}
+
+// scan reads the hash in pages, since HGETALL would block the whole server.
+func (r Redis) scan(ctx context.Context) (map[string]string, error) {
+	// After a restart or a failover, the cursor would skip users without an error.
+	// The Client would reconnect and carry on, whereas a Conn fails.
+	conn := r.Client.Conn()
+	defer conn.Close()
+
+	emails := make(map[string]string) // HSCAN may return a user twice
+	var cursor uint64
+	for ctx.Err() == nil {
+		page, next, err := conn.HScan(ctx, "users", cursor, "", pageSize).Result()
+		if err != nil {
+			return nil, err
+		}
+		for pair := range slices.Chunk(page, 2) {
+			emails[pair[0]] = pair[1]
+		}
+		if next == 0 {
+			return emails, nil
+		}
+		cursor = next
+	}
+	return nil, ctx.Err()
 }
 
 // lastID returns the ID of the stream's last entry. It adds one to an empty
