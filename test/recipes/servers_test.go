@@ -234,8 +234,11 @@ func (s postgresServer) deleteAndLoseHistory(name string) error {
 }
 
 func (s postgresServer) deleteSilently(name string) error {
-	const disableTriggers = "SET LOCAL session_replication_role = replica;"
-	return s.exec(disableTriggers + "DELETE FROM users WHERE name = '" + name + "'")
+	// These run in one transaction, so no other writer finds the trigger disabled.
+	return s.exec(`
+		ALTER TABLE users DISABLE TRIGGER changed;
+		DELETE FROM users WHERE name = '` + name + `';
+		ALTER TABLE users ENABLE ALWAYS TRIGGER changed`)
 }
 
 func (s postgresServer) wipe() error { return s.exec("TRUNCATE users") }

@@ -1,0 +1,84 @@
+//go:build linux
+
+package recipes_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/typedqueue/internal/check"
+	"example.com/typedqueue/test/recipes"
+)
+
+// Without a cast in the trigger, the schema installed and then every insert failed.
+func TestPostgresKeyMayHaveAnotherType(t *testing.T) {
+	t.Parallel()
+	formats := map[string]string{
+		"bigint": "%d",
+		"uuid":   "00000000-0000-0000-0000-%012d",
+	}
+	for keyType, format := range formats {
+		t.Run(keyType, func(t *testing.T) {
+			s := startPostgres(t).(postgresServer)
+			must(t, s.exec("DROP TABLE users; DROP FUNCTION notify_users"))
+			must(t, s.exec(strings.Replace(recipes.PostgresSchema, "name text", "name "+keyType, 1)))
+			key := func(n int) string { return fmt.Sprintf(format, n) }
+			const insert = "INSERT INTO users VALUES ($1, 'created')"
+
+			must(t, s.exec(insert, key(1)))
+			c := startCache(t, s, time.Hour)
+			must(t, s.exec(insert, key(2)))
+			must(t, s.exec(insert, key(3)))
+			c.waitUntilEqual(t, s)
+
+			must(t, s.delete(key(1)))
+			must(t, s.rename(key(2), key(4)))
+			c.waitUntilEqual(t, s)
+			check.Equal(t, "lists", c.lists.Load(), 1)
+		})
+	}
+}
+
+// A prepared statement kept the plan that suited the small table, which was to read
+// all of it.
+func TestPostgresLooksUpChangesByKeyOnceTableHasGrown(t *testing.T) {
+	t.Parallel()
+	const rows, changes = 10_000, 20
+	s := startPostgres(t).(postgresServer)
+	must(t, s.exec("ALTER TABLE users SET (autovacuum_enabled = false)")) // it would discard the plan
+	must(t, s.put("listed", names(100)...))
+	must(t, s.exec("ANALYZE users"))
+
+	c := startCache(t, s, time.Hour)
+	for i := range changes {
+		c.waitForWrite(t, s, fmt.Sprint("early", i))
+	}
+	must(t, s.put("loaded", names(rows)...))
+	for i := range changes {
+		c.waitForWrite(t, s, fmt.Sprint("late", i))
+	}
+	c.stop()
+	waitForConnections(t, s, 0) // a session reports its statistics when it ends
+
+	var scanned int
+	const stats = "SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'users'"
+	must(t, s.pool.QueryRow(t.Context(), stats).Scan(&scanned))
+	check.Between(t, "rows read by scans", scanned, 100, 3*rows) // a scan suits the load itself
+}
+
+func TestPostgresAnnouncesReplicatedChanges(t *testing.T) {
+	t.Parallel()
+	const asReplica = "SET LOCAL session_replication_role = replica;" // as logical replication does
+	s := startPostgres(t).(postgresServer)
+	c := startCache(t, s, time.Hour)
+
+	must(t, s.exec(asReplica+"INSERT INTO users VALUES ('ada', 'replicated')"))
+	c.waitForWrite(t, s, "bob") // notifications arrive in order
+	c.waitUntilEqual(t, s)
+
+	must(t, s.exec(asReplica+"TRUNCATE users"))
+	c.waitForWrite(t, s, "eve")
+	c.waitUntilEqual(t, s)
+}
