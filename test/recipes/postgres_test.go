@@ -68,6 +68,17 @@ func TestPostgresLooksUpChangesByKeyOnceTableHasGrown(t *testing.T) {
 	check.Between(t, "rows read by scans", scanned, 100, 3*rows) // a scan suits the load itself
 }
 
+func TestPostgresListsAgainAfterBulkChange(t *testing.T) {
+	t.Parallel()
+	s := startPostgres(t).(postgresServer)
+	c := startCache(t, s, time.Hour)
+	must(t, s.put("loaded", names(110_000)...))
+	c.waitForWrite(t, s, "ada")
+
+	c.waitUntilEqual(t, s)
+	check.Equal(t, "lists", c.lists.Load(), 2)
+}
+
 func TestPostgresAnnouncesReplicatedChanges(t *testing.T) {
 	t.Parallel()
 	const asReplica = "SET LOCAL session_replication_role = replica;" // as logical replication does
