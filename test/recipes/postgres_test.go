@@ -3,11 +3,15 @@
 package recipes_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
+	"example.com/typedqueue/informer"
 	"example.com/typedqueue/internal/check"
 	"example.com/typedqueue/test/recipes"
 )
@@ -92,4 +96,36 @@ func TestPostgresAnnouncesReplicatedChanges(t *testing.T) {
 	must(t, s.exec(asReplica+"TRUNCATE users"))
 	c.waitForWrite(t, s, "eve")
 	c.waitUntilEqual(t, s)
+}
+
+// Behind PgBouncer in transaction mode, the cache synced and then never changed.
+func TestPostgresFailsIfProxyPoolsTransactions(t *testing.T) {
+	t.Parallel()
+	config := startPostgres(t).(postgresServer).pool.Config().ConnConfig
+	config.Tracer = sessionResetter{}
+
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	users := informer.New(userName, recipes.Postgres(config, time.Hour))
+	users.OnError = cancel
+	background(t, 1, func(ctx context.Context) { users.Run(ctx) })
+
+	if users.WaitSynced(ctx) == nil {
+		t.Fatal("the cache has synced, want a failure")
+	}
+	if err := context.Cause(ctx); !strings.Contains(err.Error(), "proxy") {
+		t.Errorf("got %q, want an error that names the proxy", err)
+	}
+}
+
+// A sessionResetter is a [pgx.QueryTracer] that ends all subscriptions after each
+// statement, as if the next one ran in another session.
+type sessionResetter struct{}
+
+func (sessionResetter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	return ctx
+}
+
+func (sessionResetter) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, _ pgx.TraceQueryEndData) {
+	conn.PgConn().Exec(ctx, "UNLISTEN *").Close()
 }
