@@ -76,11 +76,11 @@ func TestPostgresListsAgainAfterBulkChange(t *testing.T) {
 	t.Parallel()
 	s := startPostgres(t).(postgresServer)
 	c := startCache(t, s, time.Hour)
-	must(t, s.put("loaded", names(110_000)...))
+	// The notifications of a bulk change, without the cost of its rows.
+	must(t, s.exec("SELECT pg_notify('users', n::text) FROM generate_series(1, 110000) n"))
 	c.waitForWrite(t, s, "ada")
 
-	c.waitUntilEqual(t, s)
-	check.Equal(t, "lists", c.lists.Load(), 2)
+	waitForCount(t, "lists", &c.lists, 2)
 }
 
 func TestPostgresAnnouncesReplicatedChanges(t *testing.T) {

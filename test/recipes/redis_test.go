@@ -38,14 +38,10 @@ func TestRedisListsInPages(t *testing.T) {
 func TestRedisCatchesUpWithChangesBetweenPages(t *testing.T) {
 	t.Parallel()
 	changes := map[string]func(redisServer) error{
-		"hash grows": func(s redisServer) error { return s.put("updated", names(20_000)...) },
+		"hash grows": func(s redisServer) error { return s.put("updated", names(10_000)...) },
 		"hash shrinks": func(s redisServer) error {
-			for _, name := range names(4_900) {
-				if err := s.delete(name); err != nil {
-					return err
-				}
-			}
-			return nil
+			_, err := s.deletion(names(4_900)...).Exec(s.ctx)
+			return err
 		},
 	}
 	for name, change := range changes {

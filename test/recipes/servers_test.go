@@ -139,10 +139,12 @@ func (s redisServer) deleteAndLoseHistory(name string) error {
 	return err
 }
 
-func (s redisServer) deletion(name string) redis.Pipeliner {
+func (s redisServer) deletion(names ...string) redis.Pipeliner {
 	tx := s.client.TxPipeline()
-	tx.HDel(s.ctx, "users", name)
-	tx.Do(s.ctx, "XADD", "changes", "*", "type", "Deleted", "name", name)
+	for _, name := range names {
+		tx.HDel(s.ctx, "users", name)
+		tx.Do(s.ctx, "XADD", "changes", "*", "type", "Deleted", "name", name)
+	}
 	return tx
 }
 
