@@ -33,7 +33,7 @@ func NewSyncer(syncUser func(context.Context, string) error) *Syncer {
 			Workers:      8,
 			Timeout:      10 * time.Second,
 			MaxRetryTime: 24 * time.Hour,
-			Capacity:     100, // no more than the workers can finish during Shutdown
+			Capacity:     100, // at a second each, the workers can finish these during Shutdown
 
 			// The default backoff of up to a minute could outlast Shutdown.
 			Limiter: typedqueue.NewItemExponentialFailureRateLimiter[string](time.Second, 5*time.Second),

@@ -64,7 +64,8 @@ func Wrap(property func(*rapid.T)) func(*rapid.T) {
 }
 
 // isInvalidCase reports whether rapid has only abandoned a case, as it does if the
-// case is skipped or shrinking has left it too few draws.
+// case is skipped or shrinking has left it too few draws. Rapid exports no type for
+// that, so this goes by the message.
 func isInvalidCase(failure any) bool {
 	return strings.HasPrefix(fmt.Sprint(failure), "invalid data: ")
 }
