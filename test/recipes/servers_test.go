@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
@@ -200,6 +201,7 @@ func startPostgres(t *testing.T) server {
 func (s postgresServer) source(relistInterval time.Duration, watches *atomic.Int64) informer.Source[recipes.User] {
 	config := s.pool.Config().ConnConfig
 	config.RuntimeParams["application_name"] = "recipe"
+	config.OnNotification = func(*pgconn.PgConn, *pgconn.Notification) {} // as in the Config of a Conn
 	return func(ctx context.Context, sink informer.Sink[recipes.User]) error {
 		watches.Add(1)
 		return recipes.Postgres(config, relistInterval)(ctx, sink)
