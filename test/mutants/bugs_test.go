@@ -218,6 +218,13 @@ var bugs = []bug{
 		property:    inRoot("TestPropertyHeapMatchesSortedSlice"),
 	},
 	{
+		description: "SetOf caps its first allocation, and with it the items that it inserts",
+		file:        "set.go",
+		correct:     "s := make(Set[T], len(items))",
+		wrong:       "items = items[:min(len(items), 1024)]\ns := make(Set[T], len(items))",
+		property:    inSizes("TestPropertySetOfAnySizeHasItsItems"),
+	},
+	{
 		description: "All takes a snapshot of pointers, which a write in the loop changes",
 		file:        "store.go",
 		correct:     "snapshot := make([]entry[K, V], 0, len(s.entries))\n\t\tfor _, e := range s.entries {\n\t\t\tsnapshot = append(snapshot, *e)\n\t\t}",
