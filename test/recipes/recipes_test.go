@@ -135,7 +135,7 @@ type cache struct {
 	stop     func()       // returns once Run has
 }
 
-// startCache runs an Informer with the recipe for s, and waits for its first list.
+// startCache runs an Informer with the recipe for s, and waits for its initial list.
 func startCache(t *testing.T, s server, relistInterval time.Duration) *cache {
 	t.Helper()
 	c := new(cache)
