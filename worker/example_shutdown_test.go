@@ -71,7 +71,7 @@ func (s *Syncer) Submit(name string) error {
 
 // Shutdown refuses new work and waits for the accepted work. If ctx is done
 // first, it cancels the calls in flight and waits for them to return. It
-// returns the users who have yet to be synced.
+// returns the users who are still in the pool.
 func (s *Syncer) Shutdown(ctx context.Context) (remaining []string) {
 	s.mu.Lock()
 	if !s.closed {
