@@ -10,8 +10,8 @@ import (
 // an empty ItemErrors is a success. An error for an item that is not in the
 // batch fails the whole batch.
 //
-// Use it only if the items without an error have taken effect. If a bad item
-// undoes the others, as in a transaction, return [Terminal] instead.
+// Use it only if the items without an error have taken effect. If an invalid
+// item undoes the others, as in a transaction, return [Terminal] instead.
 //
 // An ItemErrors may be wrapped or joined. A marker around it, or an error
 // joined with it, applies to the whole batch.
