@@ -100,7 +100,7 @@ func buildReadmeProgram(t *testing.T) string {
 	program := firstCodeBlock(string(readme), "go")
 	commands := firstCodeBlock(string(readme), "sh")
 
-	module := check.Install(t, "../..", "etcd", commands, map[string]string{"main.go": program})
+	module := check.Install(t, "../..", "contrib/etcd", commands, map[string]string{"main.go": program})
 	return filepath.Join(module, "shipping")
 }
 

@@ -18,7 +18,7 @@ func TestReadmeProgramBuildsInNewModule(t *testing.T) {
 
 	// The program listens on a fixed port and never exits, so only build it.
 	script := "go mod init orders\n" + codeBlocks(t, "README.md", "sh")[0] + "go build ."
-	check.Install(t, repoDir, "prometheus", script, map[string]string{
+	check.Install(t, repoDir, "contrib/prometheus", script, map[string]string{
 		"main.go":  code[0],
 		"plain.go": fmt.Sprintf(plainQueueFile, code[2]),
 	})
