@@ -79,7 +79,7 @@ func record(t *rapid.T, property func(*rapid.T)) (program string, failure any) {
 	p := new(printer)
 	defer func() { program, failure = p.String(), recover() }()
 
-	rapid.SyncTest(t, func(t *rapid.T) {
+	inBubble(t, func(t *rapid.T) {
 		p.last = time.Now()
 		printers.Store(t, p)
 		defer printers.Delete(t)
@@ -99,6 +99,31 @@ func record(t *rapid.T, property func(*rapid.T)) (program string, failure any) {
 		rapid.SyncTest(t, func(*rapid.T) {})
 	}
 	return
+}
+
+// inBubble is like [rapid.SyncTest]. But if property fails and also leaves goroutines
+// blocked, it reports that failure, and not the deadlock that follows from it.
+func inBubble(t *rapid.T, property func(*rapid.T)) {
+	first := make(chan any, 1)
+	defer func() {
+		failure := recover()
+		if len(first) > 0 && strings.HasPrefix(fmt.Sprint(failure), "deadlock: ") {
+			rapid.SyncTest(t, func(*rapid.T) { panic(<-first) })
+		}
+		if failure != nil {
+			panic(failure)
+		}
+	}()
+
+	rapid.SyncTest(t, func(t *rapid.T) {
+		defer func() {
+			if failure := recover(); failure != nil {
+				first <- failure
+				panic(failure)
+			}
+		}()
+		property(t)
+	})
 }
 
 // Logf adds a line to the program of t's test case. Each argument is formatted by

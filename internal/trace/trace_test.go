@@ -28,6 +28,13 @@ func TestFailurePrintsShrunkProgram(t *testing.T) {
 			},
 			want: "time.Sleep(time.Minute)\n// FAIL: too long\n",
 		},
+		"blocked goroutine": {
+			fail: func(t *rapid.T) {
+				go func() { select {} }()
+				t.Fatal("too long")
+			},
+			want: "// FAIL: too long\n",
+		},
 		"Error": {
 			fail: func(t *rapid.T) {
 				t.Error("too long")
