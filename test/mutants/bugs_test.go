@@ -32,6 +32,13 @@ var bugs = []bug{
 		wrong:       "q.processing.Delete(item)",
 		property:    inRoot("TestPropertyReadyIsDirtyAndNotProcessing"),
 	},
+	{
+		description: "an attempt is ended after 30 minutes, in case its worker has forgotten Done",
+		file:        "queue.go",
+		correct:     "q.processing.Insert(item)",
+		wrong:       "q.processing.Insert(item)\nconst minute = 60e9\nlease, _ := context.WithTimeout(context.Background(), 30*minute)\ncontext.AfterFunc(lease, func() { q.Done(item) })",
+		property:    inRoot("TestPropertyRateLimitingQueueMatchesModel"),
+	},
 
 	// Wake-ups.
 	{
@@ -171,6 +178,13 @@ var bugs = []bug{
 		file:        "deltafifo.go",
 		correct:     "if last.FinalStateUnknown {",
 		wrong:       "if d.FinalStateUnknown {",
+		property:    inRoot("TestPropertyDeltaFIFOMatchesModel"),
+	},
+	{
+		description: "the zero key is taken to mean that no key is processing",
+		file:        "deltafifo.go",
+		correct:     "return q.processing != nil && q.processing.key == key",
+		wrong:       "var none K\nreturn q.processing != nil && q.processing.key != none && q.processing.key == key",
 		property:    inRoot("TestPropertyDeltaFIFOMatchesModel"),
 	},
 	{
