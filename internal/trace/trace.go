@@ -94,36 +94,25 @@ func record(t *rapid.T, property func(*rapid.T)) (program string, failure any) {
 		stopped = false
 	})
 	if t.Failed() {
-		// A cleanup has called Errorf, after SyncTest looked for a failure. Only
-		// rapid knows the message, so have it look again.
+		// A cleanup has called Errorf after SyncTest looked for a failure, or a deadlock
+		// has followed one. Only rapid knows the message, so have it look again.
 		rapid.SyncTest(t, func(*rapid.T) {})
 	}
 	return
 }
 
-// inBubble is like [rapid.SyncTest]. But if property fails and also leaves goroutines
-// blocked, it reports that failure, and not the deadlock that follows from it.
+// inBubble is like [rapid.SyncTest], but returns if a case that has failed also leaves
+// goroutines blocked. The runtime's panic for that, which has no exported type, would
+// hide the failure.
 func inBubble(t *rapid.T, property func(*rapid.T)) {
-	first := make(chan any, 1)
 	defer func() {
-		failure := recover()
-		if len(first) > 0 && strings.HasPrefix(fmt.Sprint(failure), "deadlock: ") {
-			rapid.SyncTest(t, func(*rapid.T) { panic(<-first) })
-		}
-		if failure != nil {
-			panic(failure)
+		v := recover()
+		hidesFailure := t.Failed() && strings.HasPrefix(fmt.Sprint(v), "deadlock: ")
+		if v != nil && !hidesFailure {
+			panic(v)
 		}
 	}()
-
-	rapid.SyncTest(t, func(t *rapid.T) {
-		defer func() {
-			if failure := recover(); failure != nil {
-				first <- failure
-				panic(failure)
-			}
-		}()
-		property(t)
-	})
+	rapid.SyncTest(t, property)
 }
 
 // Logf adds a line to the program of t's test case. Each argument is formatted by
