@@ -101,9 +101,9 @@ func record(t *rapid.T, property func(*rapid.T)) (program string, failure any) {
 	return
 }
 
-// inBubble is like [rapid.SyncTest], but returns if a case that has failed also leaves
-// goroutines blocked. The runtime's panic for that, which has no exported type, would
-// hide the failure.
+// inBubble is like [rapid.SyncTest], but returns if a case that has called Error or Fatal
+// also leaves goroutines blocked. The runtime's panic for that, which has no exported
+// type, would hide the message.
 func inBubble(t *rapid.T, property func(*rapid.T)) {
 	defer func() {
 		v := recover()

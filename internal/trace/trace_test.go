@@ -115,6 +115,19 @@ func TestFailureByChancePrintsRunThatFailed(t *testing.T) {
 	}
 }
 
+func TestBlockedGoroutineFailsEvenSkippedCase(t *testing.T) {
+	if os.Getenv("TRACE_TEST_CHILD") != "" {
+		trace.Check(t, func(t *rapid.T) {
+			go func() { select {} }()
+			t.SkipNow()
+		})
+		return
+	}
+	if got := failInChild(t); !strings.HasPrefix(got, "// FAIL: deadlock: ") {
+		t.Errorf("program = %q, want a deadlock", got)
+	}
+}
+
 // failInChild runs t in a child process, where it must fail, and returns the program
 // that it prints.
 func failInChild(t *testing.T) string {
