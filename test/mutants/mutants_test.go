@@ -55,7 +55,7 @@ func TestBugsApplyAndTheirPropertiesExist(t *testing.T) {
 func TestKeyPropertiesHaveBugs(t *testing.T) {
 	properties := slices.Concat(
 		find(t, filepath.Join(root, "README.md"), `\[(TestProperty\w+)\]`),
-		propertiesIn(t, "model_test.go"),
+		propertiesIn(t, "model*_test.go"),
 		propertiesIn(t, "internal/sizes/*_test.go"),
 		propertiesIn(t, "internal/races/atomic_test.go"),
 		propertiesIn(t, "internal/races/datarace_test.go"),
