@@ -232,7 +232,7 @@ func TestPropertyDeltaFIFOMatchesModel(t *testing.T) {
 
 		// Otherwise the first write would seldom leave HasSynced anything to wait for.
 		if rapid.Bool().Draw(t, "start with Replace") {
-			s.replace(anyObjects.Draw(t, "list"))
+			s.replace(anyEdgeList.Draw(t, "list"))
 		}
 		runInPhases(t, actions, s, reads)
 
@@ -272,7 +272,7 @@ func newDeltaFIFOTest(t *rapid.T) *deltaFIFOTest {
 		trace.Logf(t, "q.KnownObjects = sortedStore{store}")
 		m.store = NewStore(revisionKey)
 		q.KnownObjects = sortedStore{m.store}
-		s.maxStored = len(allKeys)
+		s.maxStored = len(edgeKeys)
 	case "Store":
 		trace.Logf(t, "q.KnownObjects = store")
 		m.store = NewStore(revisionKey)
@@ -297,9 +297,9 @@ func rewrite(obj revision) revision {
 func (s *deltaFIFOTest) write(t *rapid.T) {
 	switch pickOne(t, "kind", "change", "Replace", "AddIfNotPresent") {
 	case "change":
-		writeKey(t, anyKey.Draw(t, "key"), s.queue, s.model)
+		writeKey(t, anyEdgeKey.Draw(t, "key"), s.queue, s.model)
 	case "Replace":
-		s.replace(anyObjects.Draw(t, "list"))
+		s.replace(anyEdgeList.Draw(t, "list"))
 	case "AddIfNotPresent":
 		deltas := rapid.SliceOfN(anyDelta, 0, 6).Draw(t, "deltas")
 		for i := range deltas {
@@ -348,7 +348,7 @@ func (s *deltaFIFOTest) resync(*rapid.T) {
 // The rules hold whatever the consumer does to its store, and whenever.
 func (s *deltaFIFOTest) changeStore(t *rapid.T) {
 	if s.model.store != nil {
-		objs := rapid.SliceOfN(anyObject, 0, s.maxStored).Draw(t, "objects")
+		objs := rapid.SliceOfN(anyEdgeRevision, 0, s.maxStored).Draw(t, "objects")
 		trace.Logf(t, "store.Replace(%v)", objs)
 		s.model.store.Replace(objs)
 	}
@@ -406,7 +406,7 @@ func (s *deltaFIFOTest) compareReads(t *rapid.T) {
 	requireEqual(t, "q.Keys()", s.queue.Keys(), s.model.keys)
 
 	pending := make(map[string]Deltas[revision])
-	for _, key := range allKeys {
+	for _, key := range edgeKeys {
 		if deltas, ok := s.queue.GetByKey(key); ok {
 			pending[key] = deltas
 		}
@@ -423,7 +423,7 @@ func (s *deltaFIFOTest) compareReads(t *rapid.T) {
 // anyDelta generates a change of any type, or a tombstone.
 var anyDelta = rapid.Custom(func(t *rapid.T) Delta[revision] {
 	anyType := rapid.SampledFrom([]DeltaType{Deleted, Sync, Added, Updated, Replaced})
-	d := delta(anyType.Draw(t, "type"), anyObject.Draw(t, "object"))
+	d := delta(anyType.Draw(t, "type"), anyEdgeRevision.Draw(t, "object"))
 	d.FinalStateUnknown = d.Type == Deleted && rapid.Bool().Draw(t, "tombstone")
 	return d
 })

@@ -165,7 +165,7 @@ func TestPropertyFIFOMatchesModel(t *testing.T) {
 
 		// Otherwise the first write would seldom leave HasSynced anything to wait for.
 		if rapid.Bool().Draw(t, "start with Replace") {
-			s.replace(anyObjects.Draw(t, "list"))
+			s.replace(anyEdgeList.Draw(t, "list"))
 		}
 		runInPhases(t, actions, s, reads)
 
@@ -203,11 +203,11 @@ func newFIFOTest(t *rapid.T) *fifoTest {
 func (s *fifoTest) write(t *rapid.T) {
 	switch pickOne(t, "kind", "change", "Replace", "AddIfNotPresent") {
 	case "change":
-		writeKey(t, anyKey.Draw(t, "key"), s.queue, s.model)
+		writeKey(t, anyEdgeKey.Draw(t, "key"), s.queue, s.model)
 	case "Replace":
-		s.replace(anyObjects.Draw(t, "list"))
+		s.replace(anyEdgeList.Draw(t, "list"))
 	case "AddIfNotPresent":
-		obj := anyObject.Draw(t, "object")
+		obj := anyEdgeRevision.Draw(t, "object")
 		s.queue.AddIfNotPresent(obj)
 		s.model.AddIfNotPresent(obj)
 	}
@@ -279,7 +279,7 @@ func (s *fifoTest) compareReads(t *rapid.T) {
 	requireEqual(t, "q.Keys()", s.queue.Keys(), s.model.keys)
 
 	pending := make(map[string]revision)
-	for _, key := range allKeys {
+	for _, key := range edgeKeys {
 		if obj, ok := s.queue.GetByKey(key); ok {
 			pending[key] = obj
 		}

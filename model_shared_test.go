@@ -24,18 +24,19 @@ import (
 // Generators.
 
 // The generators of property_test.go stay plain, since docs/exercises.md prints their
-// values. These add the unusual ones, last, so that they shrink away if they can.
+// values. These add the edge cases: zero values, and keys that differ only in case.
+// Those come last, so that they shrink away if they can.
 var (
-	allKeys    = []string{"a", "b", "A", ""}
-	anyKey     = rapid.SampledFrom(allKeys)
-	anyVersion = rapid.SampledFrom([]int{1, 2, 0})
-	anyObject  = rapid.Custom(func(t *rapid.T) revision {
-		return revision{Key: anyKey.Draw(t, "key"), Version: anyVersion.Draw(t, "version")}
+	edgeKeys        = []string{"a", "b", "A", ""}
+	anyEdgeKey      = rapid.SampledFrom(edgeKeys)
+	anyEdgeVersion  = rapid.SampledFrom([]int{1, 2, 0})
+	anyEdgeRevision = rapid.Custom(func(t *rapid.T) revision {
+		return revision{Key: anyEdgeKey.Draw(t, "key"), Version: anyEdgeVersion.Draw(t, "version")}
 	})
-	anyObjects = rapid.SliceOfN(anyObject, 0, 5) // may repeat a key
+	anyEdgeList = rapid.SliceOfN(anyEdgeRevision, 0, 5) // may repeat a key
 )
 
-// noKey is not one of allKeys.
+// noKey is not one of edgeKeys.
 const noKey = "none"
 
 // pickOne draws one of values. It shrinks toward the first.
@@ -234,7 +235,7 @@ func requireSameEvents(t *rapid.T, got, want *eventLog) {
 func writeKey(t *rapid.T, key string, queue, model objectWriter) {
 	w := write{
 		Method: pickOne(t, "method", "Add", "Update", "Delete", "DeleteKey"),
-		Object: revision{Key: key, Version: anyVersion.Draw(t, "version")},
+		Object: revision{Key: key, Version: anyEdgeVersion.Draw(t, "version")},
 	}
 	w.apply(queue)
 	w.apply(model)
@@ -301,7 +302,7 @@ func keyOrPanic(obj revision) string {
 // writeBadObject makes a write in which callback panics. That must change nothing, so
 // the model does not hear of it.
 func writeBadObject(t *rapid.T, q objectWriter, callback string) {
-	list := anyObjects.Draw(t, "list")
+	list := anyEdgeList.Draw(t, "list")
 	replace := func(obj revision) { q.Replace(append(list, obj)) }
 	method := pickOne(t, "method", q.Add, replace, q.Update, q.Delete)
 
