@@ -19,7 +19,7 @@ import (
 )
 
 // This file has what the models share: their generators, the harness that
-// model_test.go describes, and the parts that are common to both FIFOs.
+// model_test.go describes, and the helpers and one property that both FIFOs have.
 
 // Generators.
 

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -16,18 +14,18 @@ import (
 	"example.com/typedqueue"
 )
 
-// While producers add items and the README's workers process and retry them, no item
-// is processed twice at once, no attempt starts without a request that is due, and no
-// request is lost. In virtual time, no worker sleeps while an item should be ready.
+// While producers add items and the README's workers process and retry them, each item
+// keeps the guarantees of history_test.go. In virtual time, no worker sleeps while an
+// item should be ready.
 func TestWorkersKeepTheGuarantees(t *testing.T) {
 	onBothClocks(t, func(r *run) {
 		p := newQueueProgram(r)
-		workers := startGroup("workers", p.Workers, p.worker)
-		producers := startGroup("producers", p.Producers, p.producer)
+		workers := startGroup("workers", p.shape.Workers, p.worker)
+		producers := startGroup("producers", p.shape.Producers, p.producer)
 
 		r.eventually(func() error {
 			if r.clock == virtualTime {
-				p.requireNothingLate()
+				p.failIfLate()
 			}
 			if err := producers.checkReturned(); err != nil {
 				return err
@@ -40,7 +38,7 @@ func TestWorkersKeepTheGuarantees(t *testing.T) {
 	})
 }
 
-// A queueShape holds the settings of a queueProgram.
+// A queueShape holds the random settings of a queueProgram.
 type queueShape struct {
 	Items, Producers, Workers int
 
@@ -56,15 +54,15 @@ type queueShape struct {
 type waitMode string
 
 const (
-	withGet     waitMode = "Get"
-	withContext waitMode = "GetContext"
-	withTimeout waitMode = "timeout" // GetContext with a timeout, and then without
+	waitGet     waitMode = "Get"
+	waitContext waitMode = "GetContext"
+	waitTimeout waitMode = "timeout" // GetContext with a timeout, and then without
 )
 
 // A queueProgram has producers and workers that share a queue.
 type queueProgram struct {
 	*run
-	queueShape
+	shape queueShape
 
 	q                      typedqueue.RateLimitingQueue[string]
 	minBackoff, maxBackoff time.Duration // of q's Limiter
@@ -78,20 +76,20 @@ func newQueueProgram(r *run) *queueProgram {
 		Items:          pickSize(),
 		Producers:      pick(1, 3),
 		Workers:        pick(1, 4, 50),
-		Wait:           pick(withGet, withContext, withTimeout),
+		Wait:           pick(waitGet, waitContext, waitTimeout),
 		WorkTicks:      pick(1, 30),
 		SlowPercent:    pick(0, 2, 5),
 		FailPercent:    pick(0, 10, 30),
 		DelayPercent:   pick(0, 50, 80, 100),
 		DefaultLimiter: r.clock == virtualTime && chance(50), // too slow for real time
 	}
-	r.shape = shape
+	r.label = shape
 
-	p := &queueProgram{run: r, queueShape: shape, histories: make(map[string]*history)}
-	for i := range p.Items {
+	p := &queueProgram{run: r, shape: shape, histories: make(map[string]*history)}
+	for i := range p.shape.Items {
 		p.histories[keyOf(i)] = new(history)
 	}
-	if p.DefaultLimiter {
+	if p.shape.DefaultLimiter {
 		p.minBackoff, p.maxBackoff = 500*time.Millisecond, time.Minute
 		r.timeout += 1000 * p.maxBackoff // which does not scale with the tick
 	} else {
@@ -105,28 +103,28 @@ func (p *queueProgram) producer() {
 	const bursts = 8
 	for range bursts {
 		p.addBurst()
-		time.Sleep(p.upTo(pick(1, 30, 1000)))
+		time.Sleep(p.randomDelay(pick(1, 30, 1000)))
 	}
 }
 
 // addBurst adds or schedules random items from one range.
 func (p *queueProgram) addBurst() {
 	var (
-		size    = pick(1, 20, p.Items)
-		first   = rand.IntN(p.Items)
-		span    = pick(p.Items, 1+p.Items/10) // a narrow range has many duplicates
-		paced   = chance(30)                  // so that the workers may keep up
-		delayed = chance(p.DelayPercent)
-		delay   = p.upTo(pick(10, 1000))
+		size    = pick(1, 20, p.shape.Items)
+		first   = rand.IntN(p.shape.Items)
+		span    = pick(p.shape.Items, 1+p.shape.Items/10) // a narrow range has many duplicates
+		paced   = chance(30)                              // so that the workers may keep up
+		delayed = chance(p.shape.DelayPercent)
+		delay   = p.randomDelay(pick(10, 1000))
 		spread  = pick(1, 1000) // in ticks; with 1, all items have the same delay
 	)
 	for range size {
 		if paced {
 			p.work(1)
 		}
-		item := keyOf((first + rand.IntN(span)) % p.Items)
+		item := keyOf((first + rand.IntN(span)) % p.shape.Items)
 		if delayed {
-			p.addAfter(item, delay+p.upTo(spread))
+			p.addAfter(item, delay+p.randomDelay(spread))
 		} else {
 			p.add(item)
 		}
@@ -180,21 +178,21 @@ func (p *queueProgram) worker() {
 	}
 }
 
-// get waits for an item as p.Wait says.
+// get waits for an item as p.shape.Wait says.
 func (p *queueProgram) get() (string, error) {
 	p.waiting.Add(1)
 	defer p.waiting.Add(-1)
 
-	switch p.Wait {
-	case withGet:
+	switch p.shape.Wait {
+	case waitGet:
 		item, shutdown := p.q.Get()
 		if shutdown {
 			return "", typedqueue.ErrShutDown
 		}
 		return item, nil
-	case withTimeout:
+	case waitTimeout:
 		// Time out only once, or the next timeout would hide a missed wake-up.
-		ctx, cancel := context.WithTimeout(p.ctx, p.upTo(100))
+		ctx, cancel := context.WithTimeout(p.ctx, p.randomDelay(100))
 		defer cancel()
 		if item, err := p.q.GetContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			return item, err
@@ -205,17 +203,17 @@ func (p *queueProgram) get() (string, error) {
 
 // attempt takes some time, and reports whether it has succeeded.
 func (p *queueProgram) attempt() bool {
-	if chance(p.SlowPercent) {
+	if chance(p.shape.SlowPercent) {
 		p.work(1000) // long enough for whole bursts to come and go
 	} else {
-		p.work(p.WorkTicks)
+		p.work(p.shape.WorkTicks)
 	}
-	return !chance(p.FailPercent)
+	return !chance(p.shape.FailPercent)
 }
 
-// requireNothingLate fails the run if a worker sleeps while an item is ready, or
+// failIfLate fails the run if a worker sleeps while an item is ready, or
 // should be. It needs virtual time, in which nothing is merely slow.
-func (p *queueProgram) requireNothingLate() {
+func (p *queueProgram) failIfLate() {
 	synctest.Wait()
 	sleeping := p.waiting.Load()
 	if sleeping == 0 {
@@ -244,103 +242,4 @@ func (p *queueProgram) checkFinished() error {
 		}
 	}
 	return nil
-}
-
-// The guarantees, for one item.
-
-// A request is a call that asks for an attempt.
-type request struct {
-	method             string
-	at                 time.Duration // when it was made
-	minDelay, maxDelay time.Duration // these differ only for a backoff
-	served             bool          // it needs no further attempt
-}
-
-func (req request) isDelayed() bool                  { return req.minDelay > 0 }
-func (req request) mayBeDue(now time.Duration) bool  { return now >= req.at+req.minDelay }
-func (req request) mustBeDue(now time.Duration) bool { return now >= req.at+req.maxDelay }
-
-func (req request) String() string {
-	return fmt.Sprintf("%s at %v (due from %v to %v)", req.method, req.at, req.at+req.minDelay, req.at+req.maxDelay)
-}
-
-// A history is what the program has seen of one item. It cannot see which requests
-// the queue has collapsed, so it allows for every possibility.
-type history struct {
-	mu         sync.Mutex
-	requests   []request
-	attempts   int
-	processing bool
-}
-
-func (h *history) record(req request) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.requests = append(h.requests, req)
-}
-
-// startAttempt records an attempt, or returns an error if none may start now.
-func (h *history) startAttempt(now time.Duration) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if h.processing {
-		return errors.New("two workers have the item, want one at most")
-	}
-	h.processing = true
-	h.attempts++
-
-	// Requests may share an attempt, but no two attempts may share a request.
-	due := 0
-	for _, req := range h.requests {
-		if req.mayBeDue(now) {
-			due++
-		}
-	}
-	if h.attempts > due {
-		return fmt.Errorf("an attempt is early or extra: got %d, want at most %d for the requests %v", h.attempts, due, h.requests)
-	}
-
-	// An attempt serves every Add so far, but does not cancel a deadline. Once any
-	// deadline has passed, though, it may have won over all the others.
-	deadlinePassed := slices.ContainsFunc(h.requests, func(req request) bool {
-		return req.isDelayed() && req.mayBeDue(now)
-	})
-	for i, req := range h.requests {
-		if !req.isDelayed() || deadlinePassed {
-			h.requests[i].served = true
-		}
-	}
-
-	// If each request has had its own attempt, the queue holds none of them. Forget
-	// them, so that an old deadline does not excuse the loss of a new one.
-	if h.attempts == len(h.requests) {
-		h.requests, h.attempts = nil, 0
-	}
-	return nil
-}
-
-func (h *history) endAttempt() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.processing = false
-}
-
-func (h *history) isProcessing() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.processing
-}
-
-// unserved returns a request that is due by the given time and still needs an attempt.
-func (h *history) unserved(by time.Duration) (req request, ok bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	for _, req := range h.requests {
-		if !req.served && req.mustBeDue(by) {
-			return req, true
-		}
-	}
-	return request{}, false
 }
