@@ -20,12 +20,13 @@ import (
 // runWithPool. The first is only compiled.
 //
 // In both tests, Bob is deleted from the mirror and is back before its next list, so
-// the lists show no change.
+// the lists do not show that he was gone.
 
 var (
 	ann      = User{ID: "ann", Team: "red"}
 	movedAnn = User{ID: "ann", Team: "blue"}
 	bob      = User{ID: "bob", Team: "red"}
+	dan      = User{ID: "dan", Team: "red"}
 	eve      = User{ID: "eve", Team: "red"}
 )
 
@@ -33,15 +34,14 @@ func TestPoolRepairsRestoredMirror(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server = newStore(movedAnn, eve)
 		mirror = &fakeMirror{users: newStore(ann, bob)}
-		backup := mirror.users.List()
 		startPool(t)
 
 		time.Sleep(10 * time.Minute)
-		requireMirror(t, "before the restore", movedAnn, eve)
+		requireMirror(t, "before the restore", []User{movedAnn, eve})
 
-		mirror.users.Replace(backup)
+		mirror.users.Replace([]User{ann, bob, dan}) // no list has shown Dan yet
 		time.Sleep(time.Hour)
-		requireMirror(t, "an hour after the restore", movedAnn, eve)
+		requireMirror(t, "an hour after the restore", []User{movedAnn, eve})
 	})
 }
 
@@ -55,13 +55,13 @@ func TestPoolDeletesUserWhomLateWriteRevives(t *testing.T) {
 		time.Sleep(time.Second)
 		server.Delete(bob)
 		time.Sleep(putDelay / 2)
-		requireMirror(t, "before the late write")
+		requireMirror(t, "before the late write", nil)
 
 		time.Sleep(putDelay / 2)
-		requireMirror(t, "just after the late write", bob)
+		requireMirror(t, "just after the late write", []User{bob})
 
 		time.Sleep(time.Hour)
-		requireMirror(t, "an hour after the late write")
+		requireMirror(t, "an hour after the late write", nil)
 	})
 }
 
@@ -77,7 +77,7 @@ func startPool(t *testing.T) {
 }
 
 // requireMirror stops the test unless the mirror has exactly the given users.
-func requireMirror(t *testing.T, when string, users ...User) {
+func requireMirror(t *testing.T, when string, users []User) {
 	t.Helper()
 	got, want := maps.Collect(mirror.users.All()), maps.Collect(newStore(users...).All())
 	if diff := cmp.Diff(want, got); diff != "" {
