@@ -13,16 +13,18 @@ func TestAllIteratesOverSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inf := newWatchInformer()
 		sink := inf.start(t.Context())
-		sink.Replace([]revision{a1, b1})
+		sink.Replace(users(1))
 		synctest.Wait()
 
 		seen := newRevisionStore()
 		for _, obj := range inf.All() {
 			seen.Add(obj)
-			sink.Replace([]revision{c1})
-			synctest.Wait()
+			if seen.Len() == 1 {
+				sink.Replace([]revision{c1})
+				synctest.Wait()
+			}
 		}
-		checkStoreContents(t, seen, a1, b1)
+		checkStoreContents(t, seen, users(1)...)
 	})
 }
 
