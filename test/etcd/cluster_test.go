@@ -172,7 +172,12 @@ func (c *cluster) revoke(lease clientv3.LeaseID) {
 // compact discards the history before the current revision.
 func (c *cluster) compact() {
 	c.t.Helper()
-	revision := c.do().Header.Revision
+	c.compactBefore(c.do().Header.Revision)
+}
+
+// compactBefore discards the history before revision.
+func (c *cluster) compactBefore(revision int64) {
+	c.t.Helper()
 	c.request(func(ctx context.Context) error {
 		if _, err := c.client.Compact(ctx, revision); !errors.Is(err, rpctypes.ErrCompacted) {
 			return err
