@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -138,12 +139,34 @@ func needsLogin(err error) bool {
 	})
 }
 
-// withNewStream returns a context whose watch gets a new gRPC stream, and so a new
-// token. clientv3 puts watches with equal metadata on one stream, and logs in only
-// when it opens that stream. Logins are costly, so the watches of the same second
-// share one.
-func withNewStream(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "typedqueue-stream", fmt.Sprint(time.Now().Unix()))
+// A streamID selects the gRPC stream of a watch. clientv3 puts watches with equal
+// metadata on one stream, and logs in only when it opens that stream.
+//
+// A watch that requests progress needs a private stream. The answer goes to every
+// watch on the stream, even one that started after the request, which would then
+// skip the changes that it has yet to receive.
+type streamID string
+
+// sharedStream is the stream of all Sources on a client. Nothing requests progress
+// on it.
+const sharedStream streamID = "shared"
+
+// newPrivateStream returns a unique streamID. Reuse it for each attempt to watch:
+// clientv3 leaks the stream of a watch that is canceled while it has no connection.
+func newPrivateStream() streamID {
+	return streamID(rand.Text())
+}
+
+// withStream returns a context whose watch uses the given stream.
+func withStream(ctx context.Context, id streamID) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "typedqueue-stream", string(id))
+}
+
+// withNewLogin returns a context whose watch gets a replacement for the stream of
+// ctx, and so a new token. Logins are costly, so the watches that leave a stream in
+// the same second share its replacement.
+func withNewLogin(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "typedqueue-login", fmt.Sprint(time.Now().Unix()))
 }
 
 // connected reports whether client has a connection to any node.
