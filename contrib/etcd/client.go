@@ -147,12 +147,12 @@ func needsLogin(err error) bool {
 // skip the changes that it has yet to receive.
 type streamID string
 
-// sharedStream is the stream of all Sources on a client. Nothing requests progress
-// on it.
-const sharedStream streamID = "shared"
+// sharedStream is the streamID of every Source. Nothing may request progress on it.
+const sharedStream streamID = ""
 
-// newPrivateStream returns a unique streamID. Reuse it for each attempt to watch:
-// clientv3 leaks the stream of a watch that is canceled while it has no connection.
+// newPrivateStream returns a unique streamID. Reuse it for each attempt to watch,
+// or an outage would leak a stream per attempt: clientv3 closes a stream when its
+// last watch ends, but not if that watch is canceled while the stream is opening.
 func newPrivateStream() streamID {
 	return streamID(rand.Text())
 }
@@ -162,9 +162,8 @@ func withStream(ctx context.Context, id streamID) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "typedqueue-stream", string(id))
 }
 
-// withNewLogin returns a context whose watch gets a replacement for the stream of
-// ctx, and so a new token. Logins are costly, so the watches that leave a stream in
-// the same second share its replacement.
+// withNewLogin returns a context whose watch gets a new stream, and so a new token.
+// Logins are costly, so watches with the same streamID share one per second.
 func withNewLogin(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "typedqueue-login", fmt.Sprint(time.Now().Unix()))
 }

@@ -78,8 +78,8 @@ func testEviction(t *testing.T, setup setup) {
 	}
 	d.checkCost(c, cost{rejoins: 1})
 
-	// The replica is already watching the same prefix on this client.
-	late := startMirror(t, d.clients["a"].Client)
+	// The first mirror is already watching the same prefix on this client.
+	late := startMirror(t, d.clients["mirror"].Client)
 	late.waitInSync(c)
 	c.putObjects(1, "watched")
 	late.waitInSync(c)
