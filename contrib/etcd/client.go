@@ -152,7 +152,8 @@ const sharedStream streamID = ""
 
 // newPrivateStream returns a unique streamID. Reuse it for each attempt to watch,
 // or an outage would leak a stream per attempt: clientv3 closes a stream when its
-// last watch ends, but not if that watch is canceled while the stream is opening.
+// last watch ends, but not if that watch is canceled while the stream is opening
+// or reconnecting.
 func newPrivateStream() streamID {
 	return streamID(rand.Text())
 }
