@@ -143,8 +143,8 @@ func needsLogin(err error) bool {
 // metadata on one stream, and logs in only when it opens that stream.
 //
 // A watch that requests progress needs a private stream. The answer goes to every
-// watch on the stream, even one that started after the request, which would then
-// skip the changes that it has yet to receive.
+// watch on the stream, even one that started after the request. If that watch
+// reconnected before it had caught up, it would resume past the changes that it lacks.
 type streamID string
 
 // sharedStream is the streamID of every Source. Nothing may request progress on it.
