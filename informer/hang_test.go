@@ -97,7 +97,7 @@ func TestWatchOnSocketMustCloseItWhenCanceled(t *testing.T) {
 		wantLen      int
 		wantLog      []string // without repeats
 	}{
-		"closed by AfterFunc":  {followsGuide: true, wantLen: 210},
+		"closed by AfterFunc":  {followsGuide: true, wantLen: 10 + 200},
 		"closed only by defer": {wantLen: 10, wantLog: []string{hungWatchLine}},
 	}
 	for name, tt := range tests {
@@ -146,6 +146,9 @@ func dialFeed(ctx context.Context, after int) net.Conn {
 	return client
 }
 
+// The watch is canceled after its idle timeout, which is two to three minutes by
+// default and an hour at most. Reports follow at that interval, but at least a
+// minute apart.
 func TestHungWatchIsReportedRepeatedly(t *testing.T) {
 	tests := map[string]struct {
 		reflector    revisionReflector
@@ -267,8 +270,8 @@ func TestHungWatchDoesNotHidePanicOfKeyFunction(t *testing.T) {
 
 // Lists and watches alike.
 
-// An Informer's Sink would ignore the reports. But their timer would make a bubble
-// spin forever instead of detecting that a request is deadlocked.
+// Reports that went on after a stop would keep the clock of a bubble running, so that
+// it could not detect a deadlocked request. An Informer's Sink would hide them.
 func TestReportsEndWhenSourceIsCanceled(t *testing.T) {
 	list := listFunc(func(context.Context) ([]revision, error) {
 		time.Sleep(time.Hour)
@@ -296,7 +299,7 @@ func TestRequestThatPanicsIsNotReportedAsHung(t *testing.T) {
 		check.Bubble(t, name, func(t *testing.T) {
 			got := check.PanicValue(func() { source(t.Context(), strictSink{newRevisionStore(), t}) })
 			check.Equal(t, "panic value", got, "boom")
-			check.Advance(time.Hour)
+			check.Advance(time.Hour) // the sink fails the test at any report
 		})
 	}
 }
