@@ -20,8 +20,8 @@ import (
 
 const (
 	failingPrefix = `level=WARN msg="typedqueue: source is failing" err=`
-	hungListLine  = failingPrefix + `"list has not returned although its context is done: context deadline exceeded"`
-	hungWatchLine = failingPrefix + `"watch has not returned although its context is done: typedqueue: the watch is being replaced"`
+	hungListLine  = failingPrefix + `"list is ignoring its context, so the cache is stale until it returns; canceled by: context deadline exceeded"`
+	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale until it returns; canceled by: typedqueue: the watch is being replaced"`
 	lateWatchLine = failingPrefix + `"watch after version 1: returned long after its context was done"`
 	slowStopLine  = `level=WARN msg="typedqueue: still waiting for the canceled source to return" after=1m0s`
 )
@@ -260,7 +260,7 @@ func TestHungWatchDoesNotHidePanicOfKeyFunction(t *testing.T) {
 		inf.OnError = func(err error) { errs = append(errs, err) }
 
 		runInformerFor(t, inf, hangTime+time.Millisecond)
-		const want = "watch has not returned although its context is done: panic: boom"
+		const want = "watch is ignoring its context, so the cache is stale until it returns; canceled by: panic: boom"
 		if len(errs) == 0 || !strings.HasPrefix(errs[0].Error(), want) {
 			t.Fatalf("errors = %q, want the first to have the prefix %q", errs, want)
 		}
