@@ -47,7 +47,8 @@ func TestHungListIsReportedUntilItReturns(t *testing.T) {
 			hanging, release := make(chan struct{}), make(chan struct{})
 			lists := 0
 			inf := New(revisionKey, tt.source(func(context.Context) ([]revision, error) {
-				if lists++; lists == 2 {
+				lists++
+				if lists == 2 {
 					close(hanging)
 					<-release
 				}
@@ -161,7 +162,7 @@ func TestHungWatchIsReportedRepeatedly(t *testing.T) {
 	for name, tt := range tests {
 		check.Bubble(t, name, func(t *testing.T) {
 			tt.reflector.Client = watchFunc(func(context.Context, int, func(revisionEvent)) error {
-				return blockUntilDone(t.Context())
+				return blockUntilDone(t.Context()) // hangs until the test ends
 			})
 			_, failures := startRecorded(t.Context(), New(revisionKey, tt.reflector.Source()))
 
@@ -206,7 +207,7 @@ func TestLongPollsThatIgnoreTheirContextAreNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		watch := watchFunc(func(ctx context.Context, _ int, emit func(revisionEvent)) error {
 			for ctx.Err() == nil {
-				sleep(t.Context(), 119*time.Second)
+				sleep(t.Context(), 119*time.Second) // just under IdleTimeout, ignoring ctx
 				emit(revisionEvent{Type: Bookmark})
 			}
 			return ctx.Err()
