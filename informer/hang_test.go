@@ -23,6 +23,7 @@ const (
 	hungListLine  = failingPrefix + `"list is ignoring its context, so the cache is stale until it returns; canceled by: context deadline exceeded"`
 	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale until it returns; canceled by: typedqueue: the watch is being replaced"`
 	lateWatchLine = failingPrefix + `"watch after version 1: returned long after its context was done"`
+	blockedLine   = `level=WARN msg="typedqueue: a handler is blocking the cache" after=1m0s`
 	slowStopLine  = `level=WARN msg="typedqueue: still waiting for the canceled source to return" after=1m0s`
 )
 
@@ -308,11 +309,10 @@ func TestRequestThatPanicsIsNotReportedAsHung(t *testing.T) {
 // Handlers and stops.
 
 func TestHandlerThatBlocksForAMinuteIsLogged(t *testing.T) {
-	const blocked = `level=WARN msg="typedqueue: a handler is blocking the cache" after=1m0s`
 	wantLogs := map[time.Duration][]string{
 		59 * time.Second: nil,
-		61 * time.Second: {blocked, blocked, blocked}, // the replay, the update and the resync
-		time.Hour:        {blocked, blocked, blocked},
+		61 * time.Second: {blockedLine, blockedLine, blockedLine}, // the replay, the update and the resync
+		time.Hour:        {blockedLine, blockedLine, blockedLine},
 	}
 	for delay, want := range wantLogs {
 		check.Bubble(t, delay.String(), func(t *testing.T) {
@@ -328,6 +328,64 @@ func TestHandlerThatBlocksForAMinuteIsLogged(t *testing.T) {
 			sink.Update(a2)
 			check.Advance(24 * time.Hour)
 			check.Equal(t, "log", logs.Lines(), want)
+		})
+	}
+}
+
+// Each replay takes 200ms. An object is deleted during the first.
+func TestReplaysThatBlockTheCacheForAMinuteAreLogged(t *testing.T) {
+	tests := map[time.Duration]struct { // by the interval between new handlers
+		wantLen int
+		wantLog []string
+	}{
+		160 * time.Millisecond: {wantLen: 200, wantLog: []string{blockedLine}},
+		250 * time.Millisecond: {wantLen: 199},
+	}
+	for interval, tt := range tests {
+		check.Bubble(t, interval.String(), func(t *testing.T) {
+			var logs check.LogRecorder
+			inf := newWatchInformer()
+			inf.Logger = logs.Logger()
+			sink := inf.start(t.Context())
+			objs := users(1)[:200]
+			sink.Replace(objs)
+			synctest.Wait()
+
+			time.AfterFunc(100*time.Millisecond, func() { sink.Delete(objs[0]) })
+			slow := revisionHandler{OnAdd: func(string, revision, bool) { time.Sleep(time.Millisecond) }}
+			for check.Elapsed() < 61*time.Second {
+				remove := inf.AddHandler(slow)
+				time.AfterFunc(10*time.Second, remove)
+				check.Advance(interval)
+			}
+			check.Equal(t, "Len()", inf.Len(), tt.wantLen)
+			check.Equal(t, "log", logs.Lines(), tt.wantLog)
+
+			check.Advance(time.Hour)
+			check.Equal(t, "Len() an hour after the last handler", inf.Len(), 199)
+			check.Equal(t, "log an hour after the last handler", logs.Lines(), tt.wantLog)
+		})
+	}
+}
+
+func TestHandlerThatPanicsIsNotLoggedAsBlocking(t *testing.T) {
+	handlers := map[string]revisionHandler{
+		"in its replay": {OnAdd: func(string, revision, bool) { panic("boom") }},
+		"in a change":   {OnUpdate: func(string, revision, revision) { panic("boom") }},
+	}
+	for name, h := range handlers {
+		check.Bubble(t, name, func(t *testing.T) {
+			var logs check.LogRecorder
+			inf := newWatchInformer()
+			inf.Logger = logs.Logger()
+			sink := inf.start(t.Context())
+			sink.Replace([]revision{a1})
+			synctest.Wait()
+
+			inf.AddHandler(h)
+			sink.Update(a2)
+			check.Advance(time.Hour)
+			checkLoggedPanic(t, &logs, "boom")
 		})
 	}
 }
