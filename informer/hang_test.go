@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -19,9 +20,10 @@ import (
 // from a socket or a file does.
 
 const (
+	failedPrefix  = `level=WARN msg="typedqueue: source failed" err=`
 	failingPrefix = `level=WARN msg="typedqueue: source is failing" err=`
-	hungListLine  = failingPrefix + `"list is ignoring its context, so the cache is stale until it returns; canceled by: context deadline exceeded"`
-	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale until it returns; canceled by: typedqueue: the watch is being replaced"`
+	hungListLine  = failingPrefix + `"list is ignoring its context, so the cache is stale; canceled by: context deadline exceeded"`
+	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale; canceled by: typedqueue: the watch is being replaced"`
 	lateWatchLine = failingPrefix + `"watch after version 1: returned long after its context was done"`
 	blockedLine   = `level=WARN msg="typedqueue: a handler is blocking the cache" after=1m0s`
 	slowStopLine  = `level=WARN msg="typedqueue: still waiting for the canceled source to return" after=1m0s`
@@ -30,24 +32,16 @@ const (
 // Lists.
 
 func TestHungListIsReportedUntilItReturns(t *testing.T) {
-	tests := map[string]struct {
-		source func(listFunc) Source[revision]
-		want   []string // the log, without repeats
-	}{
-		"ListSource": {
-			source: func(list listFunc) Source[revision] { return ListSource(list) },
-			want:   []string{slowListLine, hungListLine, recoveredLine},
-		},
-		"WatchSource": {
-			source: func(list listFunc) Source[revision] { return WatchSource(list) },
-			want:   []string{hungListLine, recoveredLine},
-		},
+	const discarded = "discarded a list that exceeded its timeout of 5m0s: context deadline exceeded"
+	wantLogs := map[string][]string{ // without repeats or retryIn, which is random
+		"ListSource":  {slowListLine, hungListLine, failedPrefix + `"` + discarded + `"`, recoveredLine},
+		"WatchSource": {hungListLine, failingPrefix + `"list: ` + discarded + `"`, recoveredLine},
 	}
-	for name, tt := range tests {
+	for name, source := range listingSources {
 		check.Bubble(t, name, func(t *testing.T) {
 			hanging, release := make(chan struct{}), make(chan struct{})
 			lists := 0
-			inf := New(revisionKey, tt.source(func(context.Context) ([]revision, error) {
+			inf := New(revisionKey, source(func(context.Context) ([]revision, error) {
 				lists++
 				if lists == 2 {
 					close(hanging)
@@ -66,9 +60,17 @@ func TestHungListIsReportedUntilItReturns(t *testing.T) {
 			checkStoreContents(t, inf, a1)
 
 			close(release)
-			check.Advance(10 * time.Minute)
-			checkStoreContents(t, inf, a2)
-			check.Equal(t, "log", slices.Compact(logs.Lines()), tt.want)
+			synctest.Wait()
+			checkStoreContents(t, inf, a1)
+
+			check.Advance(20 * time.Minute)
+			checkStoreContents(t, inf, a3)
+			check.Equal(t, "calls to OnError after the next list", failures.Load(), 62)
+			lines := slices.Compact(logs.Lines())
+			for i, line := range lines {
+				lines[i], _, _ = strings.Cut(line, " retryIn=")
+			}
+			check.Equal(t, "log", lines, wantLogs[name])
 		})
 	}
 }
@@ -76,18 +78,26 @@ func TestHungListIsReportedUntilItReturns(t *testing.T) {
 func TestListThatReturnsDuringItsReportWaitsForOnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		inf := selfKeyedInformer(ListSource(func(context.Context) ([]int, error) {
+		source := ListSource(func(context.Context) ([]int, error) {
 			<-release
 			return nil, nil
-		}))
-		inf.OnError = func(error) {
+		})
+		results := make(chan error, 1)
+		inf := selfKeyedInformer(func(ctx context.Context, sink Sink[int]) error {
+			err := source(ctx, sink)
+			results <- err
+			return err
+		})
+		releaseSlowly := sync.OnceFunc(func() {
 			close(release)
 			time.Sleep(time.Second)
-		}
+		})
+		inf.OnError = func(error) { releaseSlowly() }
 		go inf.Run(t.Context())
 
+		check.ErrorIs(t, "source()", <-results, context.DeadlineExceeded)
+		check.Equal(t, "time of return", check.Elapsed(), 6*time.Minute+time.Second)
 		check.ErrorIs(t, "WaitSynced()", inf.WaitSynced(stopAfter(t, time.Hour)), nil)
-		check.Equal(t, "time of the sync", check.Elapsed(), 6*time.Minute+time.Second)
 	})
 }
 
@@ -262,7 +272,7 @@ func TestHungWatchDoesNotHidePanicOfKeyFunction(t *testing.T) {
 		inf.OnError = func(err error) { errs = append(errs, err) }
 
 		runInformerFor(t, inf, hangTime+time.Millisecond)
-		const want = "watch is ignoring its context, so the cache is stale until it returns; canceled by: panic: boom"
+		const want = "watch is ignoring its context, so the cache is stale; canceled by: panic: boom"
 		if len(errs) == 0 || !strings.HasPrefix(errs[0].Error(), want) {
 			t.Fatalf("errors = %q, want the first to have the prefix %q", errs, want)
 		}
