@@ -15,7 +15,8 @@ import (
 	"example.com/typedqueue/internal/check"
 )
 
-// This file tests lists that end early, without an error, when they are canceled.
+// This file tests lists that meet a timeout or a stop. Some clients then end a list
+// early, without an error.
 
 // listingSources are the Sources that cancel a list after five minutes.
 var listingSources = map[string]func(listFunc) Source[revision]{
@@ -149,33 +150,105 @@ func TestListThatStopCutsShortDoesNotReachTheSink(t *testing.T) {
 
 // The timers of the socket and the context fire in either order, so the test repeats.
 func TestListThatSocketDeadlineCutsShortIsDiscarded(t *testing.T) {
-	stopTimes := map[string]time.Duration{
-		"deadline of the list":   time.Hour,
-		"deadline of the caller": time.Minute,
+	tests := map[string]struct {
+		stopTime time.Duration
+		failures int
+	}{
+		"deadline of the list":   {stopTime: 6 * time.Minute, failures: 1},
+		"deadline of the caller": {stopTime: time.Minute, failures: 0},
 	}
 	list := func(ctx context.Context) ([]revision, error) {
-		conn, _ := net.Pipe() // to a server that has stalled after a1
-		defer conn.Close()
-		deadline, _ := ctx.Deadline()
-		conn.SetReadDeadline(deadline)
-		io.ReadAll(conn) // the client drops the error
+		readStalledSocket(ctx) // the client drops the error
 		return []revision{a1}, nil
 	}
 	for name, source := range listingSources {
-		for which, stopTime := range stopTimes {
+		for which, tt := range tests {
 			check.Bubble(t, name+"/"+which, func(t *testing.T) {
 				for i := 0; i < 200 && !t.Failed(); i++ {
 					sink := storeSink{newRevisionStore(a1, b1)}
-					err := source(list)(stopAfter(t, stopTime), sink)
+					err := source(list)(stopAfter(t, tt.stopTime), sink)
 					check.ErrorIs(t, "source()", err, context.DeadlineExceeded)
 					checkStoreContents(t, sink, a1, b1)
+
+					errs := errorsUntilDeadline(t, source(list), tt.stopTime)
+					check.Equal(t, "calls to OnError", len(errs), tt.failures)
 				}
 			})
 		}
 	}
 }
 
+// Each case has a list that returns at the very deadline of Run, when the context may
+// or may not be done yet, so the test repeats.
+func TestListThatEndsAtDeadlineOfRunIsNoFailure(t *testing.T) {
+	slow := listFunc(func(context.Context) ([]revision, error) {
+		time.Sleep(time.Minute)
+		return []revision{a1}, nil
+	})
+	stalled := listFunc(func(ctx context.Context) ([]revision, error) {
+		return nil, readStalledSocket(ctx)
+	})
+	sources := map[string]Source[revision]{
+		"ListSource/poll is due":       listOf(a1),
+		"ListSource/list ends":         ListSource(slow),
+		"ListSource/socket times out":  ListSource(stalled),
+		"WatchSource/list ends":        WatchSource(slow),
+		"WatchSource/socket times out": WatchSource(stalled),
+	}
+	for name, source := range sources {
+		check.Bubble(t, name, func(t *testing.T) {
+			for i := 0; i < 200 && !t.Failed(); i++ {
+				start := time.Now()
+				check.Equal(t, "errors", errorsUntilDeadline(t, source, time.Minute), nil)
+				check.Equal(t, "duration of Run", time.Since(start), time.Minute)
+			}
+		})
+	}
+}
+
+func TestListFailsUnderPastDeadlineThatNeverFires(t *testing.T) {
+	for name, source := range listingSources {
+		check.Bubble(t, name, func(t *testing.T) {
+			inf := New(revisionKey, source(func(context.Context) ([]revision, error) {
+				return []revision{a1}, nil
+			}))
+			inf.Logger = discardLogger
+
+			err := runUntilError(inf)(overdueContext{stopAfter(t, time.Minute)})
+			check.ErrorIs(t, "first error", err, context.DeadlineExceeded)
+			checkStoreContents(t, inf)
+		})
+	}
+}
+
 // Helpers.
+
+// errorsUntilDeadline runs an Informer with a timeout of d, and returns the errors
+// that reach OnError. It polls every ten seconds.
+func errorsUntilDeadline(t *testing.T, source Source[revision], d time.Duration) (errs []error) {
+	t.Helper()
+	inf := New(revisionKey, source)
+	inf.Interval, inf.Logger = 10*time.Second, discardLogger
+	inf.OnError = func(err error) { errs = append(errs, err) }
+	runInformerFor(t, inf, d)
+	return errs
+}
+
+// readStalledSocket reads from a server that sends nothing, as a client does that
+// copies ctx's deadline to its socket.
+func readStalledSocket(ctx context.Context) error {
+	conn, _ := net.Pipe()
+	defer conn.Close()
+	deadline, _ := ctx.Deadline()
+	conn.SetReadDeadline(deadline)
+	_, err := io.ReadAll(conn)
+	return err
+}
+
+// An overdueContext has a deadline that has passed without making it done.
+type overdueContext struct{ context.Context }
+
+func (overdueContext) Deadline() (time.Time, bool) { return time.Unix(0, 0), true }
 
 // threeLists is a time in which a Source that lists hourly makes exactly three lists,
 // whatever the jitter, if the second times out.
