@@ -119,10 +119,5 @@ func startOurInformer(t *testing.T, server fakeServer, handle func(string, *core
 	})
 	go pods.Run(t.Context())
 
-	return func() (names []string) {
-		for key := range pods.All() {
-			names = append(names, key.Name)
-		}
-		return names
-	}
+	return func() []string { return cachedNames(pods) }
 }
