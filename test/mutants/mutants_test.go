@@ -108,7 +108,7 @@ const (
 
 // notCounterexample matches the failures that say nothing about the property. A test of
 // internal/races fails too if its second binary does not build, times out or is killed.
-var notCounterexample = regexp.MustCompile(`test timed out|lack a stand-in|\[build failed\]|signal: killed|\[rapid\] only generated`)
+var notCounterexample = regexp.MustCompile(`test timed out|lack a stand-in|signal: killed|\[rapid\] only generated`)
 
 // run runs p, and no other test, in the copy dir.
 func (p property) run(dir string) (verdict, string) {
