@@ -6,11 +6,14 @@ package races
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
+	"example.com/typedqueue"
 	"example.com/typedqueue/internal/interleave"
 )
 
@@ -59,6 +62,47 @@ func TestPropertyCappedLimitersAreAtomic(t *testing.T) {
 		}
 		return n
 	})
+}
+
+// Once Unschedule has returned, its item is ready or will not be added. Comparing with
+// serial schedules cannot show that, since the timer takes several steps there too.
+func TestPropertyUnscheduleIsFinal(t *testing.T) {
+	t.Parallel()
+	runScheduled(t, []*subject{{name: "DelayingQueue"}}, func(t *testing.T, _ *subject) (n tally) {
+		// overlay_test.go reduces the size of the timer's batches to two.
+		for _, due := range [][]string{{"a"}, {"a", "b"}, {"b", "a"}, {"c", "b", "a"}} {
+			must(t, n.checkSchedules(t, fmt.Sprint(due, " have just fallen due"), 2, func(s *interleave.Scheduler) error {
+				return raceUnschedule(s, due)
+			}))
+		}
+		return n
+	})
+}
+
+func raceUnschedule(s *interleave.Scheduler, due []string) error {
+	var q typedqueue.DelayingQueue[string]
+	s.Go("the set-up", func() {
+		for _, item := range due {
+			q.AddAfter(item, time.Second)
+		}
+		interleave.Advance(time.Second)
+	})
+
+	var atOnce, later []string
+	s.Go("g1", func() {
+		interleave.Boundary("calls Unschedule(a), and gets the ready items")
+		q.Unschedule("a")
+		atOnce = takeReady(&q)
+	})
+	s.Race()
+	settle(s, "the inspection", func() { later = takeReady(&q) })
+
+	var r rules
+	r.require(!slices.Contains(later, "a"), "a was added after Unschedule(a) had returned")
+	for _, item := range due {
+		r.require(item == "a" || slices.Contains(atOnce, item) || slices.Contains(later, item), "%s was never added", item)
+	}
+	return r.problem
 }
 
 // pairScenarios races every write with every call, and every wait with its

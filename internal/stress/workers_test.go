@@ -48,6 +48,7 @@ type queueShape struct {
 	FailPercent    int // of the attempts
 	DelayPercent   int // of the bursts, which then use AddAfter
 	DefaultLimiter bool
+	FairOrder      bool // with groups and priorities that keep changing
 }
 
 // A waitMode is how the workers wait for an item.
@@ -82,12 +83,19 @@ func newQueueProgram(r *run) *queueProgram {
 		FailPercent:    pick(0, 10, 30),
 		DelayPercent:   pick(0, 50, 80, 100),
 		DefaultLimiter: r.clock == virtualTime && chance(50), // too slow for real time
+		FairOrder:      chance(30),
 	}
 	r.label = shape
 
 	p := &queueProgram{run: r, shape: shape, histories: make(map[string]*history)}
 	for i := range p.shape.Items {
 		p.histories[keyOf(i)] = new(history)
+	}
+	if p.shape.FairOrder {
+		p.q.Order = &typedqueue.FairOrder[string]{
+			Priority: func(string) int { return pick(0, 0, -100, math.MaxInt) },
+			GroupBy:  func(item string) string { return pick("", item) },
+		}
 	}
 	if p.shape.DefaultLimiter {
 		p.minBackoff, p.maxBackoff = 500*time.Millisecond, time.Minute
