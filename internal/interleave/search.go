@@ -2,10 +2,10 @@
 // its goroutines can run, as CHESS does (Musuvathi and Qadeer, "Iterative Context
 // Bounding for Systematic Testing of Multithreaded Programs", 2007).
 //
-// The program must import this package in place of sync and sync/atomic. Each of
-// their operations then pauses its goroutine. Once all are paused or blocked, which
-// [synctest.Wait] detects, a [Scheduler] lets one of them continue. Its choices
-// form a tree, and a [Search] visits the leaves depth first.
+// The program must import this package in place of sync and sync/atomic, which [Build]
+// arranges. Each of their operations then pauses its goroutine. Once all are paused or
+// blocked, which [synctest.Wait] detects, a [Scheduler] lets one of them continue. Its
+// choices form a tree, and a [Search] visits the leaves depth first.
 //
 // A goroutine's work consists of steps, such as calls, with a [Boundary] before
 // each. A serial schedule runs one step at a time, and so shows what the program
