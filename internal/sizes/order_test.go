@@ -77,17 +77,22 @@ func (s *fairSubject) Shrink() {
 	priority := slices.Max(slices.Collect(maps.Keys(s.turns)))
 	group := s.turns[priority][0]
 	item := s.ready[bucket{group: group, priority: priority}][0]
+	requireSame(s.t, "Peek()", s.o.Peek(), item)
 	requireSame(s.t, "Pop()", s.o.Pop(), item)
 
 	s.turns[priority] = append(s.turns[priority][1:], group)
 	s.remove(item)
 }
 
-// Disturb touches an item, which may have moved, and may then move back.
+// Disturb deletes an item or touches it. It may have moved, and may then move back.
 func (s *fairSubject) Disturb() {
 	item := 1 + s.w.IntN(int(s.items))
 	original, present := s.buckets[item]
-	if !present {
+	if !present || s.w.IntN(4) == 0 {
+		s.o.Delete(item)
+		if present {
+			s.remove(item)
+		}
 		return
 	}
 	s.move(item, pick(s.w, original, s.anyBucket()))
