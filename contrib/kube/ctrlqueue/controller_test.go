@@ -251,6 +251,30 @@ func TestEachLaneGetsHalfOfTheTimeAtTheHighestPriority(t *testing.T) {
 	}
 }
 
+// Their time is not known yet, but they must not get every worker meanwhile.
+func TestLongReconcilesOfOneLaneLeaveWorkersForTheOther(t *testing.T) {
+	long := behavior{takes: 10 * time.Minute}
+	backlog, others := inNamespace("backlog", 200), inOwnNamespaces("small", 200)
+	tests := map[string]struct {
+		backlog, others behavior
+		quick           []reconcile.Request
+	}{
+		"long by age":  {backlog: long, others: quick, quick: others},
+		"long by turn": {backlog: quick, others: long, quick: backlog},
+	}
+	for name, tt := range tests {
+		check.Bubble(t, name, func(t *testing.T) {
+			o := newOperator(t, fairQueue, 4)
+			o.start(func() {
+				o.change(tt.backlog, backlog...)
+				o.change(tt.others, others...)
+			})
+			check.Advance(time.Minute)
+			check.Equal(t, "quick Reconciles", o.count(tt.quick), len(tt.quick))
+		})
+	}
+}
+
 // One Reconcile takes long, or hangs for good beside a second worker. Of the first four
 // objects, b's is chosen for its turn, and a's second for its age.
 func TestLongReconcileIsForgottenOnceQueueIsEmpty(t *testing.T) {
