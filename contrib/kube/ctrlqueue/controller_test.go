@@ -305,6 +305,46 @@ func TestLongReconcileIsForgottenOnceQueueIsEmpty(t *testing.T) {
 	}
 }
 
+// As above, but polls of a low priority have kept the queue from being empty.
+func TestLongReconcileIsForgottenOnceItsPriorityIsEmpty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		poll := behavior{takes: time.Second, requeueAfter: time.Second}
+		o := newOperator(t, fairQueue, 1)
+		o.start(func() {
+			o.list(poll, inNamespace("polled", 5)...)
+			o.change(quick, inNamespace("a", 2)...)
+			o.change(behavior{takes: 30 * time.Minute}, newRequest("b", 0))
+		})
+		check.Advance(time.Hour)
+
+		o.change(quick, inNamespace("burst", 1000)...)
+		check.Between(t, "wait of a change", o.timeChanges(newRequest("quiet", 0)), 0, poll.takes+3*quick.takes)
+	})
+}
+
+// Changes take 70% of the workers' time. More of them pile up during each slow Reconcile of
+// the initial list, and must not use up the half that the rest of that list is owed.
+func TestChangesDoNotUseTheInitialListsHalf(t *testing.T) {
+	listed := inNamespace("listed", 1000)
+	listTime := func(options controller.Options) (took time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			o := newOperator(t, options, 1)
+			o.start(func() {
+				o.list(quick, listed...)
+				o.list(slow, newRequest("slow", 0))
+			})
+			for i := 0; len(o.startsOf(listed[len(listed)-1])) == 0 && check.Elapsed() < time.Hour; i++ {
+				o.change(behavior{takes: 700 * time.Millisecond}, newRequest([]string{"busy", "busy", "other"}[i%3], i))
+				check.Advance(time.Second)
+			}
+			took = check.Elapsed()
+		})
+		return took
+	}
+	const slowAmongChanges = 100 * time.Second // one slow Reconcile, at 30% of the time
+	check.Between(t, "time of the initial list", listTime(fairQueue), 0, 2*listTime(defaultQueue)+slowAmongChanges)
+}
+
 // An operator that polls has restarted, and gets more changes than it can handle.
 func TestPollingGoesOnOnlyWithoutPriorities(t *testing.T) {
 	polled := inNamespace("polled", 4)
