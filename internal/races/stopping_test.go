@@ -40,6 +40,7 @@ var (
 	fails     = stopEvent{"lets the call fail", func(p *stoppingPool) { p.results <- errFailed }}
 	discards  = stopEvent{"lets the call return Terminal", func(p *stoppingPool) { p.results <- worker.Terminal(errFailed) }}
 	adds      = stopEvent{"calls Add(a)", (*stoppingPool).add}
+	offers    = stopEvent{"calls TryAdd(a)", (*stoppingPool).tryAdd}
 	cancels   = stopEvent{"cancels the run", (*stoppingPool).cancelRun}
 	graceEnds = stopEvent{"sleeps for GracePeriod", func(*stoppingPool) { interleave.Advance(gracePeriod) }}
 
@@ -59,6 +60,7 @@ var stopScenarios = []stopScenario{
 	{name: "a is discarded at the stop", racers: []stopEvent{discards, cancels}},
 	{name: "a is added as it succeeds", racers: []stopEvent{succeeds, adds}},
 	{name: "a is added at the stop", before: []stopEvent{succeeds}, racers: []stopEvent{adds, cancels}},
+	{name: "a is offered at the stop", before: []stopEvent{succeeds}, racers: []stopEvent{offers, cancels}},
 	{name: "a is added as it succeeds, after the stop", before: []stopEvent{cancels}, racers: []stopEvent{succeeds, adds}},
 	{name: "a succeeds as time runs out", before: []stopEvent{cancels}, racers: []stopEvent{succeeds, graceEnds}},
 	{name: "a fails as time runs out", before: []stopEvent{cancels}, racers: []stopEvent{fails, graceEnds}},
@@ -78,7 +80,8 @@ type stoppingPool struct {
 	added              bool            // since the start of the latest call
 	addedTooLate       bool            // for this run
 	failed, discarded  bool            // in the latest attempt
-	returned           bool
+	accepted           bool            // by TryAdd
+	returned, reported bool            // the run has, and lists the item as remaining
 	rules
 }
 
@@ -87,6 +90,13 @@ func hasPassed(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 func (p *stoppingPool) add() {
 	p.added, p.addedTooLate = true, hasPassed(p.stopsAt)
 	p.Add("a")
+}
+
+func (p *stoppingPool) tryAdd() {
+	p.added, p.addedTooLate = true, hasPassed(p.stopsAt)
+	if p.accepted = p.TryAdd("a") == nil; !p.accepted {
+		p.added = false
+	}
 }
 
 func (p *stoppingPool) cancelRun() {
@@ -133,6 +143,7 @@ func (p *stoppingPool) run(ctx context.Context) {
 	e := new(worker.IncompleteError[string])
 	errors.As(err, &e)
 	remains := len(e.Remaining) > 0
+	p.reported = remains
 	p.require(remains || !p.failed, "the run abandons a retry without saying so")
 	p.require(!remains || hasPassed(p.stopsAt), "the run gives up early")
 	p.require((len(e.Failed) > 0) == (p.discarded && p.method != "Serve"), "Failed is wrong")
@@ -168,6 +179,7 @@ func raceStop(s *interleave.Scheduler, method string, sc stopScenario) error {
 	settle(s, "the inspection", func() {
 		p.require(p.returned, "the run does not return")
 		p.require(slices.Contains(p.Remaining(), "a") == (p.added || p.failed), "Remaining is wrong")
+		p.require(method != "Serve" || !p.accepted || p.reported, "Serve loses an item that TryAdd has accepted")
 	})
 	return p.problem
 }
