@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -26,7 +27,7 @@ import (
 // A list in the overview exceeds the limit if necessary to show an item of each
 // affected queue.
 //
-// ServeHTTP responds with status 400 to invalid parameters, 403 to a host that
+// ServeHTTP responds with status 400 to invalid parameters, 403 to a request that
 // [Page.Hosts] does not allow, 404 to an unknown queue, and 405 to methods other
 // than GET and HEAD.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -34,9 +35,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(name, value)
 	}
 
-	if host := (&url.URL{Host: r.Host}).Hostname(); !p.allowsHost(host) {
-		msg := fmt.Sprintf("host %q is not allowed: use localhost or add it to Page.Hosts", host)
-		http.Error(w, msg, http.StatusForbidden)
+	if err := p.checkAccess(r); err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -90,6 +90,36 @@ func (p *Page) render(ctx context.Context, params requestParams) (body []byte, s
 		err = pageTemplate.Execute(&buf, report)
 	}
 	return buf.Bytes(), status, err
+}
+
+// checkAccess returns an error that says why r may not see the page, or nil.
+func (p *Page) checkAccess(r *http.Request) error {
+	if len(p.Hosts) == 0 {
+		if !hasLocalPeer(r) {
+			return fmt.Errorf("peer %q is not on loopback: forward the port or set Page.Hosts", r.RemoteAddr)
+		}
+		for _, name := range proxyHeaders {
+			if len(r.Header.Values(name)) > 0 {
+				return fmt.Errorf("header %s shows that a proxy forwarded this request: connect directly or set Page.Hosts", name)
+			}
+		}
+	}
+	if host := (&url.URL{Host: r.Host}).Hostname(); !p.allowsHost(host) {
+		return fmt.Errorf("host %q is not allowed: use localhost or add it to Page.Hosts", host)
+	}
+	return nil
+}
+
+// proxyHeaders are the headers that proxies add to the requests they forward.
+var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP"}
+
+// hasLocalPeer reports whether r came over loopback or a Unix socket.
+func hasLocalPeer(r *http.Request) bool {
+	if _, ok := r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr); ok {
+		return true
+	}
+	peer, err := netip.ParseAddrPort(r.RemoteAddr)
+	return err == nil && peer.Addr().IsLoopback()
 }
 
 func (p *Page) allowsHost(host string) bool {
