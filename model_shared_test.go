@@ -231,14 +231,12 @@ func requireSameEvents(t *rapid.T, got, want *eventLog) {
 
 // Both FIFOs.
 
-// writeKey makes the same random change to key in a queue and in its model.
-func writeKey(t *rapid.T, key string, queue, model objectWriter) {
-	w := write{
+// drawWrite draws a change to key.
+func drawWrite(t *rapid.T, key string) write {
+	return write{
 		Method: pickOne(t, "method", "Add", "Update", "Delete", "DeleteKey"),
 		Object: revision{Key: key, Version: anyEdgeVersion.Draw(t, "version")},
 	}
-	w.apply(queue)
-	w.apply(model)
 }
 
 // unlisted returns those of keys that no object of list has.
