@@ -104,8 +104,8 @@ func writeRecords(records map[string]record) error {
 }
 
 const testsHeader = `
-| Suite | Version | typedqueue commit | Pass with client-go | Pass with typedqueue | Of which on a retry |
-|---|---|---|--:|--:|--:|
+| Suite | Version | Pass with client-go | Pass with typedqueue | Of which on a retry |
+|---|---|--:|--:|--:|
 `
 
 const queuesHeader = `
@@ -121,8 +121,8 @@ func tables(records map[string]record) string {
 		if !ok {
 			continue
 		}
-		tests += fmt.Sprintf("| %s | %s | `%s` | %d | %d | %d |\n",
-			s.name, rec.Version, rec.Commit, rec.Baseline, rec.Passed, len(rec.Flaky))
+		tests += fmt.Sprintf("| %s | %s | %d | %d | %d |\n",
+			s.name, rec.Version, rec.Baseline, rec.Passed, len(rec.Flaky))
 
 		q := rec.Queues
 		notReplaced := q["custom-clock"] + q["custom-queue"]
