@@ -206,3 +206,24 @@ func TestStoppedServiceAccountsForEveryItem(t *testing.T) {
 		}
 	}
 }
+
+// A producer that may not lose an item calls Add after ErrStopped.
+func TestServeReportsItemThatListenAddsAfterErrStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newPool[string](), newPool[string]()
+		first.GracePeriod, second.GracePeriod = time.Minute, time.Second
+		second.Process = alwaysReturn[string](nil)
+		first.Process = func(ctx context.Context, item string) error {
+			time.Sleep(10 * time.Second)
+			check.ErrorIs(t, "AddContext()", second.AddContext(ctx, item), worker.ErrStopped)
+			second.Add(item)
+			return nil
+		}
+		first.AddAll("a", "b")
+
+		err := second.Serve(cancelAfter(t, time.Second), func(ctx context.Context) error {
+			return first.Serve(ctx, blockUntilDone)
+		})
+		checkIncomplete(t, err, worker.IncompleteError[string]{Remaining: []string{"a", "b"}, Cause: errOutOfTime})
+	})
+}
