@@ -34,6 +34,7 @@ func TestOverlappingCallsKeepTheGuarantees(t *testing.T) {
 		for _, sc := range scenarios() {
 			sc.checkSchedules(t)
 		}
+		checkStrayDone(t)
 		return
 	}
 
@@ -168,6 +169,44 @@ func (sc scenario) run(s *interleave.Scheduler) error {
 	settle(func() { h.add(addition{Item: "a", Priority: -100}) }) // finds what the race has left behind
 	settle(h.q.ShutDown)
 	return h.check()
+}
+
+// checkStrayDone checks that a second Done, which may come during the item's next Get,
+// neither causes a panic nor loses a later addition.
+func checkStrayDone(t *testing.T) {
+	run := func(s *interleave.Scheduler) (err error) {
+		var q queue
+		s.Go("the set-up", func() {
+			q = ctrlqueue.FairBy(path.Base)(anyName, newLimiter()).(queue)
+			q.Add("a")
+		})
+		s.Go("a worker", func() {
+			interleave.Boundary("calls Get")
+			q.Get()
+		})
+		s.Go("an earlier worker", func() {
+			interleave.Boundary("adds the item, and calls Done again")
+			q.Add("a")
+			q.Done("a")
+		})
+		s.Race()
+
+		s.Go("the test", func() {
+			defer q.ShutDown()
+			add(q, "a", 1, 0)
+			q.Done("a")
+			if _, priority, _ := q.GetWithPriority(); priority != 1 {
+				err = fmt.Errorf("the next attempt has priority %d, want 1", priority)
+			}
+		})
+		s.Settle()
+		return err
+	}
+	for search := (&interleave.Search{Preemptions: 1}); search.Next(); {
+		if err := search.Run(t, run); err != nil {
+			t.Fatalf("with a stray Done: %v", err)
+		}
+	}
 }
 
 // A history records the calls to a queue. It needs no lock, since the scheduler runs one
