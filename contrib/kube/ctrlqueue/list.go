@@ -42,7 +42,6 @@ func (l *list[V]) remove(k *link[V]) {
 	} else {
 		k.next.prev = k.prev
 	}
-	k.prev, k.next = nil, nil // or k would keep its neighbors alive
 }
 
 // moveToBack moves k, which must be in l, to its end.
