@@ -394,6 +394,7 @@ func TestWithoutPrioritiesKeepsTurnsLimiterAndMetrics(t *testing.T) {
 		second, _ := q.Get()
 		check.Equal(t, "items", []string{first, second}, []string{"a1", "b1"})
 		check.Equal(t, "NumRequeues() of the limiter", limiter.NumRequeues("c1"), 1)
+		check.Advance(metricsPeriod)
 		check.Equal(t, "adds_total", gather(t, name)["adds_total"], 3)
 	})
 }
