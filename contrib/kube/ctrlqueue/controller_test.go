@@ -36,6 +36,7 @@ var (
 type behavior struct {
 	takes        time.Duration
 	requeueAfter time.Duration
+	keepsPolling bool // whether it returns the README's result instead
 	err          error
 }
 
@@ -107,6 +108,9 @@ func (o *operator) Reconcile(_ context.Context, req reconcile.Request) (reconcil
 	select {
 	case <-time.After(b.takes):
 	case <-o.stopped:
+	}
+	if b.keepsPolling {
+		return reconcile.Result{RequeueAfter: time.Minute, Priority: ptr.To(0)}, nil
 	}
 	return reconcile.Result{RequeueAfter: b.requeueAfter}, b.err
 }
@@ -376,6 +380,29 @@ func TestPollingGoesOnOnlyWithoutPriorities(t *testing.T) {
 		setting := fmt.Sprint(", if UsePriorityQueue is ", usePriorityQueue)
 		check.Between(t, "polls with WithoutPriorities"+setting, polls(options, usePriorityQueue), want, 24)
 		check.Equal(t, "polls with FairBy alone"+setting, polls(fairQueue, usePriorityQueue), 0)
+	}
+}
+
+func TestPriorityOfResultKeepsPollingAndLetsChangesPassInitialList(t *testing.T) {
+	for keepsPolling, want := range map[bool]int{false: 0, true: 1} {
+		check.Bubble(t, fmt.Sprint(keepsPolling), func(t *testing.T) {
+			polling := behavior{takes: quick.takes, requeueAfter: time.Minute, keepsPolling: keepsPolling}
+			listed, changed := inNamespace("polled", 100), inNamespace("quiet", 1)
+			o := newOperator(t, fairQueue, 1)
+			o.start(func() { o.list(polling, listed...) })
+
+			o.change(quick, changed...)
+			check.Advance(2 * quick.takes)
+			check.Equal(t, "Reconciles of a change during the initial list", o.count(changed), 1)
+
+			// From the end of that list on, changes come faster than the worker can take them.
+			check.Advance(10 * time.Second)
+			for range 90 {
+				o.change(quick, inNamespace("busy", 30)...)
+				check.Advance(time.Second)
+			}
+			check.Equal(t, "polls of each object", o.count(listed)/len(listed)-1, want)
+		})
 	}
 }
 
