@@ -26,6 +26,21 @@ func TestTryAddFailsOnlyAtAPositiveCapacity(t *testing.T) {
 	}
 }
 
+func TestItemThatIsOnlyRememberedOrScheduledNeedsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool[string]()
+		p.Capacity = 1
+		run := runManually(t, p)
+		run.attempt(errTerminal, "discarded")
+		p.AddAfter("scheduled", time.Hour)
+		run.start("a")
+
+		check.ErrorIs(t, "TryAdd() during the cooldown", p.TryAdd("discarded"), worker.ErrFull)
+		check.ErrorIs(t, "TryAdd() of a scheduled item", p.TryAdd("scheduled"), worker.ErrFull)
+		run.end("a", nil)
+	})
+}
+
 func TestAddContextWaitsOnlyForRoomAndAddsNothingOnceContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := worker.Pool[string]{Capacity: 1}
