@@ -35,6 +35,7 @@ func TestOverlappingCallsKeepTheGuarantees(t *testing.T) {
 			sc.checkSchedules(t)
 		}
 		checkStrayDone(t)
+		checkNoDeadlineOutlivesItsRequest(t)
 		return
 	}
 
@@ -205,6 +206,48 @@ func checkStrayDone(t *testing.T) {
 	for search := (&interleave.Search{Preemptions: 1}); search.Next(); {
 		if err := search.Run(t, run); err != nil {
 			t.Fatalf("with a stray Done: %v", err)
+		}
+	}
+}
+
+// checkNoDeadlineOutlivesItsRequest checks that a delayed addition leaves nothing behind
+// if an attempt serves it before the call has returned. A busy item would leak memory.
+func checkNoDeadlineOutlivesItsRequest(t *testing.T) {
+	run := func(s *interleave.Scheduler) (err error) {
+		var q queue
+		attempt := func() {
+			q.Add("a")
+			q.Get()
+			q.Done("a")
+		}
+		s.Go("the set-up", func() { q = ctrlqueue.FairBy(path.Base)(anyName, newLimiter()).(queue) })
+		s.Go("a handler", func() {
+			interleave.Boundary("calls AddAfter")
+			q.AddAfter("a", tick)
+		})
+		s.Go("a worker", func() {
+			interleave.Boundary("adds the item, and processes it")
+			attempt()
+		})
+		s.Race()
+
+		s.Go("the test", func() {
+			attempt() // serves any deadline that is still wanted
+			interleave.Advance(2 * tick)
+		})
+		s.Settle()
+		s.Go("the test", func() {
+			defer q.ShutDown()
+			if n := q.Len(); n != 0 {
+				err = fmt.Errorf("Len() = %d after the deadline, want 0", n)
+			}
+		})
+		s.Settle()
+		return err
+	}
+	for search := (&interleave.Search{Preemptions: 2}); search.Next(); {
+		if err := search.Run(t, run); err != nil {
+			t.Fatalf("with an addition that races with its attempt: %v", err)
 		}
 	}
 }
