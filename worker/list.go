@@ -40,11 +40,10 @@ func (l *list[E]) remove(n *node[E]) {
 	n.prev, n.next = nil, nil
 }
 
-// all yields the values, oldest first.
-func (l *list[E]) all(yield func(E) bool) {
-	for n := l.front; n != nil && yield(n.value); n = n.next {
-		if n.next == l.front {
-			return
-		}
+// after returns the node that follows n, or nil if n is the last.
+func (l *list[E]) after(n *node[E]) *node[E] {
+	if n.next == l.front {
+		return nil
 	}
+	return n.next
 }
