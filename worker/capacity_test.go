@@ -97,13 +97,15 @@ func TestBusyProducersDoNotStarveAnother(t *testing.T) {
 		defer running.Wait()
 		defer cancel()
 
-		running.Go(func() { p.Run(ctx) })
 		for first := range 3 {
 			running.Go(func() {
 				for item := first; p.AddContext(ctx, item) == nil; item += 3 {
 				}
 			})
 		}
+		synctest.Wait() // or the first batch could be too small to make room for all
+		running.Go(func() { p.Run(ctx) })
+
 		for i := range 100 {
 			time.Sleep(batchTime / 2)
 			check.ErrorIs(t, "AddContext()", p.AddContext(stopAfter(t, batchTime+1), -1-i), nil)
