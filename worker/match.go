@@ -1,0 +1,59 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+)
+
+// isOnly reports whether err is target, however wrapped, and is joined with no other
+// error. A panic or the error of a nested run never qualifies.
+func isOnly(err, target error) bool {
+	for _, leaf := range leavesOf(err) {
+		switch leaf.(type) {
+		case *PanicError, anyIncompleteError:
+			return false
+		}
+		if isSignal(leaf) {
+			leaf = context.Canceled
+		}
+		if !errors.Is(leaf, target) {
+			return false
+		}
+	}
+	return true
+}
+
+// isSignal reports whether err is the cause of a [os/signal.NotifyContext]. In Go
+// 1.26.0 to 1.26.4 that cause does not match context.Canceled, and only the name of
+// its type identifies it. Delete this workaround once go.mod requires Go 1.26.5.
+func isSignal(err error) bool {
+	return fmt.Sprintf("%T", err) == "signal.signalError"
+}
+
+// sameError is like a == b, but also compares the errors for which that would panic,
+// such as a slice of errors.
+func sameError(a, b error) bool {
+	return identical(reflect.ValueOf(a), reflect.ValueOf(b))
+}
+
+// identical is like a.Equal(b), but compares slices by their address. Unlike
+// reflect.DeepEqual it follows no pointer, whose target another goroutine may be writing.
+func identical(a, b reflect.Value) bool {
+	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
+		return false
+	}
+	switch a.Kind() {
+	case reflect.Slice:
+		return a.Len() == b.Len() && a.Pointer() == b.Pointer()
+	case reflect.Struct:
+		for i := range a.NumField() {
+			if !identical(a.Field(i), b.Field(i)) {
+				return false
+			}
+		}
+		return true
+	}
+	return a.Comparable() && a.Equal(b)
+}
