@@ -31,3 +31,12 @@ func MemoryStaysLevel(t TB, add func(key int), remove func(oldest int)) {
 	}
 	runtime.KeepAlive(add) // or the container would be collected, along with any leak
 }
+
+// AllocatedBytes returns the number of bytes that the program allocates while f runs.
+func AllocatedBytes(f func()) int {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return int(after.TotalAlloc - before.TotalAlloc)
+}
