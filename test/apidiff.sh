@@ -25,8 +25,8 @@ for dir in "$@"; do
 		echo "$dir: new since $baseline"
 		continue
 	fi
-	(cd "$old/$dir" && "$apidiff" -w "$old/api" .)
-	changes=$(cd "$dir" && "$apidiff" -incompatible "$old/api" .)
+	(cd "$old/$dir" && "$apidiff" -allow-internal -w "$old/api" .)
+	changes=$(cd "$dir" && "$apidiff" -allow-internal -incompatible "$old/api" .)
 	if [ -n "$changes" ]; then
 		printf '%s: incompatible with %s:\n%s\n' "$dir" "$baseline" "$changes"
 		exit 1
