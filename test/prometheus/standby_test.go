@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,6 +69,47 @@ func TestOnlyStandbyMayLeaveItsQueuesWaiting(t *testing.T) {
 	}
 }
 
+// Both deployments have the same job, and a lease of the same name.
+func TestOnlyLeaderOfSameDeploymentMakesReplicaAStandby(t *testing.T) {
+	const (
+		prod    = `namespace="prod",`
+		staging = `namespace="staging",`
+		east    = `cluster="east",`
+		west    = `cluster="west",`
+	)
+	tests := []struct {
+		name            string
+		replica, leader string // their additional target labels
+		pages           bool
+	}{
+		{"neither label", "", "", false},
+		{"same namespace, no cluster", prod, prod, false},
+		{"same cluster, no namespace", east, east, false},
+		{"same cluster and namespace", east + prod, east + prod, false},
+		{"another pod", prod + `pod="a",`, prod + `pod="b",`, false},
+		{"another namespace, no cluster", prod, staging, true},
+		{"another namespace of the cluster", east + prod, east + staging, true},
+		{"another cluster, no namespace", east, west, true},
+		{"same namespace of another cluster", east + prod, west + prod, true},
+		{"only the leader has a namespace", "", staging, true},
+		{"only the replica has a cluster", east + prod, prod, true},
+	}
+	paused := record(t, 35*time.Minute, func(t *testing.T, q *queue) {
+		q.Pause()
+		trickle(q)
+	})
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			var want []string
+			if tt.pages {
+				want = []string{"WorkQueueBacklogGrowing", "WorkQueuePaused"}
+			}
+			r := paused.withLeases(standby).withLabels("a", tt.replica).withLabels("b", tt.leader)
+			r.check(t, everFired, want...)
+		})
+	}
+}
+
 // Not every queue of a replica waits for the lease.
 func TestStandbyReportsTroubleInQueuesThatItWorksOn(t *testing.T) {
 	const length = 35 * time.Minute
@@ -127,6 +169,18 @@ func (r recording) withLeases(leases []lease) recording {
 	for _, l := range leases {
 		r.add(l.series(), func(time.Duration) float64 { return gaugeOf(l.held) })
 	}
+	return r
+}
+
+// withLabels returns a copy of r in which the series of an instance have more
+// labels. Each of those must end with a comma.
+func (r recording) withLabels(instance, labels string) recording {
+	instanceLabel := fmt.Sprintf("instance=%q", instance)
+	series := make(map[string][]float64)
+	for name, values := range r.series {
+		series[strings.Replace(name, instanceLabel, labels+instanceLabel, 1)] = values
+	}
+	r.series = series
 	return r
 }
 
