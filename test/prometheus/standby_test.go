@@ -1,7 +1,9 @@
 package prometheus_test
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"strconv"
 	"strings"
@@ -9,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"example.com/typedqueue/worker"
 )
 
 // A lease is one series of leader_election_master_status. The recorded process is
@@ -122,6 +126,13 @@ func TestStandbyReportsTroubleInQueuesThatItWorksOn(t *testing.T) {
 		{"overloaded pool", record(t, length, slowWorker(5*time.Second)), "WorkQueueBacklogGrowing"},
 		{"hung worker", record(t, length, hungWorker), "WorkQueueWorkerStuck"},
 		{"outage", record(t, 5*time.Minute, alwaysReturning(errUnavailable)), "WorkQueueOutage"},
+		{"outage with slow attempts", record(t, 15*time.Minute, func(t *testing.T, q *queue) {
+			q.Workers = 5
+			q.Timeout = 8 * time.Minute
+			addItems(q, 5)
+			startPoolContext(t, q, hang)
+		}), "WorkQueueOutage"},
+		{"full pool", record(t, 11*time.Minute, sheddingLoad(10, time.Hour, time.Hour)), "WorkQueueItemsRejected"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -130,13 +141,110 @@ func TestStandbyReportsTroubleInQueuesThatItWorksOn(t *testing.T) {
 	}
 }
 
+func TestFormerLeaderThatMakesNoAttemptsRaisesNoAlert(t *testing.T) {
+	const handover = 20 * time.Minute
+	tests := []struct {
+		name     string
+		capacity int
+		bad      int   // the number of items that return err, a minute before the handover
+		err      error // a failure, or a postponement
+		want     []string
+	}{
+		{
+			name: "five items were failing", bad: 5, err: errUnavailable,
+			want: []string{"WorkQueueOutage"},
+		},
+		{
+			name: "a thousand items were failing", bad: 1000, err: errUnavailable,
+			want: []string{"WorkQueueOutage", "WorkQueueItemsFailing"},
+		},
+		{
+			name: "an item was postponed", bad: 1, err: worker.RetryAfter(6*time.Hour, nil),
+			want: []string{"WorkQueueOutage", "WorkQueueItemsPostponed"},
+		},
+		{
+			name: "the pool fills up", capacity: 200,
+			want: []string{"WorkQueueItemsRejected"},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			r := record(t, handover+80*time.Minute, func(t *testing.T, q *queue) {
+				q.Capacity = tt.capacity
+				q.Logger = slog.New(slog.DiscardHandler)
+				q.Process = func(_ context.Context, item string) error {
+					if strings.HasPrefix(item, "good") {
+						return nil
+					}
+					return tt.err
+				}
+				time.AfterFunc(handover-time.Minute, func() { addItems(q, tt.bad) })
+				for at := time.Duration(0); at < 2*time.Hour; at += 10 * time.Second {
+					time.AfterFunc(at, func() { q.TryAdd(fmt.Sprint("good-", at)) })
+				}
+
+				leading, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(handover, cancel)
+				go q.Run(leading)
+			})
+
+			r.withHandover("a", "b", handover).check(t, everFired)
+
+			// The same queue is in trouble unless another replica leads.
+			want := append(tt.want, "WorkQueueStalled", "WorkQueueBacklogGrowing")
+			r.check(t, everFired, want...)
+			r.withLeases([]lease{{"shop", "a", "main", true}}).check(t, everFired, want...)
+			r.withHandover("a", "", handover).check(t, everFired, want...)
+		})
+	}
+}
+
+func TestAlertsOfFormerLeaderClearThreeMinutesAfterItsLastAttempt(t *testing.T) {
+	const handover = 20 * time.Minute
+	start := func(t *testing.T, q *queue) {
+		alwaysReturning(errUnavailable)(t, q)
+		time.AfterFunc(handover, func() { q.Pause() })
+	}
+	record(t, handover, start).withHandover("a", "b", handover).check(t, firing, "WorkQueueOutage", "WorkQueueItemsFailing")
+	record(t, handover+3*time.Minute, start).withHandover("a", "b", handover).check(t, firing)
+}
+
+func TestFormerLeaderThatGoesOnFailingStillPages(t *testing.T) {
+	const handover = 20 * time.Minute
+	tests := []struct {
+		name    string
+		err     error
+		warning string
+	}{
+		{"failed", errUnavailable, "WorkQueueItemsFailing"},
+		{"postponed", worker.RetryAfter(30*time.Second, nil), "WorkQueueItemsPostponed"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			failingFor := func(d time.Duration) recording {
+				return record(t, handover+d, func(t *testing.T, q *queue) {
+					addItems(q, 20)
+					startPool(t, q, outage(handover, 2*time.Hour, tt.err))
+				}).withHandover("a", "b", handover)
+			}
+			failingFor(5*time.Minute).check(t, firingCritical, "WorkQueueOutage")
+			failingFor(70*time.Minute).check(t, firing, "WorkQueueOutage", tt.warning)
+		})
+	}
+}
+
+func TestDiscardWarningOutlastsTheLease(t *testing.T) {
+	r := record(t, 50*time.Minute, func(t *testing.T, q *queue) {
+		q.AddAfter("bad", 5*time.Minute)
+		startPool(t, q, func(string) error { return worker.Terminal(errUnavailable) })
+	})
+	r.withHandover("a", "b", 10*time.Minute).check(t, firing, "WorkQueueItemsDiscarded")
+}
+
 func TestNewLeaderHasFifteenMinutesToReduceItsBacklog(t *testing.T) {
 	const takeover = 40 * time.Minute
 	leadingFor := func(d time.Duration) recording {
-		r := controllerRuntimeBacklog(takeover+d, 0)
-		r.add(lease{job: "shop", instance: "a", name: "main"}.series(), func(at time.Duration) float64 { return gaugeOf(at >= takeover) })
-		r.add(lease{job: "shop", instance: "b", name: "main"}.series(), func(at time.Duration) float64 { return gaugeOf(at < takeover) })
-		return r
+		return controllerRuntimeBacklog(takeover+d, 0).withHandover("b", "a", takeover)
 	}
 	leadingFor(14*time.Minute).check(t, everFired)
 	leadingFor(16*time.Minute).check(t, firing, "WorkQueueBacklogGrowing")
@@ -168,6 +276,21 @@ func (r recording) withLeases(leases []lease) recording {
 	r.series = maps.Clone(r.series)
 	for _, l := range leases {
 		r.add(l.series(), func(time.Duration) float64 { return gaugeOf(l.held) })
+	}
+	return r
+}
+
+// withHandover returns a copy of r in which instances a and b compete for a lease.
+// It passes from one to the other at the given time, or to nobody if to is empty.
+func (r recording) withHandover(from, to string, handover time.Duration) recording {
+	r.series = maps.Clone(r.series)
+	for _, instance := range []string{"a", "b"} {
+		r.add(lease{job: "shop", instance: instance, name: "main"}.series(), func(at time.Duration) float64 {
+			if at < handover {
+				return gaugeOf(instance == from)
+			}
+			return gaugeOf(instance == to)
+		})
 	}
 	return r
 }
