@@ -30,7 +30,7 @@ func (p *Page) checkAccess(r *http.Request) error {
 	return nil
 }
 
-// proxyHeaders are the headers that proxies add to the requests they forward.
+// proxyHeaders are headers that some proxies add to the requests they forward.
 var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP"}
 
 // hasLocalPeer reports whether r came over loopback or a Unix socket.
