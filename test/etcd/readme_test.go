@@ -98,7 +98,7 @@ func buildReadmeProgram(t *testing.T) string {
 		t.Fatal(err)
 	}
 	program := firstCodeBlock(string(readme), "go")
-	commands := firstCodeBlock(string(readme), "sh")
+	commands := "go mod init shipping\n" + firstCodeBlock(string(readme), "sh")
 
 	module := check.Install(t, "../..", "contrib/etcd", commands, map[string]string{"main.go": program})
 	return filepath.Join(module, "shipping")
