@@ -10,10 +10,6 @@ type list[E any] struct {
 type node[E any] struct {
 	value      E
 	prev, next *node[E]
-
-	// Only a priorityQueue uses these fields.
-	priority int
-	seq      uint64 // order of arrival
 }
 
 func (n *node[E]) queued() bool { return n.next != nil }
