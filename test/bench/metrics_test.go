@@ -28,7 +28,7 @@ const metricsItems = 10_000
 
 const queueName = "bench"
 
-var inFlightCounts = []int{1, 100, 1000}
+var inFlightCounts = []int{1, 1000}
 
 // The ways to export the metrics of a plain queue and of a Pool, beside client-go's.
 var (
