@@ -90,7 +90,7 @@ func BenchmarkSlowConsumer(b *testing.B) {
 func timeWrites(newFIFO newFIFOFunc, pods []*pod) []time.Duration {
 	var written atomic.Bool
 	pending := len(pods)
-	q := newFIFO(func(*pod) {
+	q := newFIFO(func(*pod, bool) {
 		if !written.Load() {
 			time.Sleep(2 * addInterval)
 		}
