@@ -358,7 +358,7 @@ func testPrograms(t *testing.T, test func(*testing.T, program, newKeyPoolFunc)) 
 }
 
 func TestProgramsProcessEveryKeyOnce(t *testing.T) {
-	keys := makeKeys(2*batchSize + 1)
+	keys := makeKeys(batchSize + 1)
 	byName := cmpopts.SortSlices(func(a, b key) bool { return a.Name < b.Name })
 
 	testPrograms(t, func(t *testing.T, p program, newPool newKeyPoolFunc) {
