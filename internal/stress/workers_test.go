@@ -156,7 +156,7 @@ func (p *queueProgram) addRateLimited(item string) {
 	p.q.AddRateLimited(item)
 }
 
-// worker is the README's loop, with a record of each attempt.
+// worker makes the calls of the README's workers, and records each attempt.
 func (p *queueProgram) worker() {
 	for {
 		item, err := p.get()
