@@ -22,6 +22,9 @@ func Terminal(err error) error {
 // failure count that it had. RetryAfter returns an error even if err is nil, and
 // the attempt is then not logged.
 //
+// Do not use it to poll for a result, since rare failures would add up until the
+// item is discarded. Call [Pool.AddAfter] and return nil instead.
+//
 // Other items are still attempted. To make them wait too, pause the Pool for a
 // positive d:
 //
@@ -43,8 +46,8 @@ func RetryAfter(d time.Duration, err error) error {
 //
 // Use it for periodic work with [Pool.Run]. A discard ends the cycle, whether it
 // comes from [Terminal] or from a limit on retries. If d is positive, a run that is
-// finishing does not repeat the item, so a job that polls for a result must use
-// [RetryAfter] instead.
+// finishing neither repeats the item nor reports it. So to poll for a result, call
+// [Pool.AddAfter] and return nil instead.
 func RequeueAfter(d time.Duration) error {
 	err := fmt.Errorf("typedqueue: requeue after %v", d)
 	return &marker{err: err, outcome: Outcome{Requeue: true, RequeueAfter: d}}
