@@ -78,7 +78,7 @@ type scenario struct {
 	Before   []addition // made a tick earlier
 	Handlers []addition // each has a goroutine
 	Workers  int
-	Requeue  bool // the first attempt asks for another
+	Requeues []time.Duration // the first attempts each ask for another, after these delays
 	ShutDown bool
 
 	Preemptions int
@@ -98,11 +98,14 @@ func scenarios() (all []scenario) {
 		sooner = addition{Item: "a", Priority: -3, After: tick}
 		later  = addition{Item: "a", Priority: 2, After: 3 * tick}
 		events = []addition{change, resync, sooner, later}
+
+		poll   = []time.Duration{2 * tick}
+		atOnce = []time.Duration{0}
 	)
 	for i, first := range events {
 		one := []addition{first}
 		for _, before := range [][]addition{nil, ready, delayed, due, bothDue} {
-			all = append(all, scenario{Before: before, Handlers: one, Workers: 1, Requeue: true, Preemptions: 1})
+			all = append(all, scenario{Before: before, Handlers: one, Workers: 1, Requeues: poll, Preemptions: 1})
 		}
 		for _, before := range [][]addition{nil, ready} {
 			all = append(all,
@@ -116,9 +119,12 @@ func scenarios() (all []scenario) {
 		}
 	}
 	return append(all,
-		scenario{Before: due, Workers: 1, Requeue: true, ShutDown: true, Preemptions: 1},
+		scenario{Before: due, Workers: 1, Requeues: poll, ShutDown: true, Preemptions: 1},
 		scenario{Before: bothDue, Workers: 2, Preemptions: 1},
 		scenario{Before: ready, Handlers: []addition{change}, Workers: 2, ShutDown: true},
+
+		// The other worker can get the item before Done has returned, and then it changes.
+		scenario{Before: ready, Handlers: []addition{change}, Workers: 2, Requeues: atOnce, Preemptions: 1},
 	)
 }
 
@@ -133,7 +139,7 @@ func (sc scenario) checkSchedules(t *testing.T) {
 }
 
 func (sc scenario) run(s *interleave.Scheduler) error {
-	h := &history{requeue: sc.Requeue, items: map[string]*itemHistory{"a": {}, "b": {}}}
+	h := &history{requeues: sc.Requeues, items: map[string]*itemHistory{"a": {}, "b": {}}}
 	s.Go("the set-up", func() {
 		h.q = ctrlqueue.FairBy(path.Base)(anyName, newLimiter()).(queue)
 		for _, a := range sc.Before {
@@ -255,10 +261,10 @@ func checkNoDeadlineOutlivesItsRequest(t *testing.T) {
 // A history records the calls to a queue. It needs no lock, since the scheduler runs one
 // goroutine at a time. Steps order the events that have the same time.
 type history struct {
-	q       queue
-	requeue bool
-	items   map[string]*itemHistory
-	problem error
+	q        queue
+	requeues []time.Duration // those that remain
+	items    map[string]*itemHistory
+	problem  error
 
 	steps   int
 	settled int // the last step at which no call could continue
@@ -319,9 +325,10 @@ func (h *history) work() {
 
 		it.processing = true
 		interleave.Yield()
-		if h.requeue {
-			h.requeue = false
-			h.add(addition{Item: item, Priority: priority, After: 2 * tick})
+		if len(h.requeues) > 0 {
+			delay := h.requeues[0]
+			h.requeues = h.requeues[1:]
+			h.add(addition{Item: item, Priority: priority, After: delay})
 		}
 		it.processing, it.released = false, h.step()
 		h.q.Done(item)
