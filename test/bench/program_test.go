@@ -96,22 +96,23 @@ func makeKeys(n int) []key {
 // newReadmeLoop returns the worker loop of the README.
 func newReadmeLoop(workers int, process processKeyFunc) keyPool {
 	q := new(typedqueue.RateLimitingQueue[key])
-	handle := func(ctx context.Context, k key) {
+	processNext := func(ctx context.Context) bool {
+		k, err := q.GetContext(ctx)
+		if err != nil {
+			return false
+		}
 		defer q.Done(k)
+
 		if err := attempt(ctx, readmeTimeout, process, k); err != nil {
 			q.AddRateLimited(k)
-		} else {
-			q.Forget(k)
+			return true
 		}
+		q.Forget(k)
+		return true
 	}
 
 	p := newCancelablePool(workers, func(ctx context.Context) {
-		for {
-			k, err := q.GetContext(ctx)
-			if err != nil {
-				return
-			}
-			handle(ctx, k)
+		for processNext(ctx) {
 		}
 	})
 	p.add = q.Add
