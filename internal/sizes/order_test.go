@@ -84,7 +84,8 @@ func (s *fairSubject) Shrink() {
 	s.remove(item)
 }
 
-// Disturb deletes an item or touches it. It may have moved, and may then move back.
+// Disturb deletes an item, or pushes it again and touches it. It may have moved, and may
+// then move back.
 func (s *fairSubject) Disturb() {
 	item := 1 + s.w.IntN(int(s.items))
 	original, present := s.buckets[item]
@@ -95,6 +96,7 @@ func (s *fairSubject) Disturb() {
 		}
 		return
 	}
+	s.o.Push(item) // does nothing
 	s.move(item, pick(s.w, original, s.anyBucket()))
 	if s.w.IntN(2) == 0 {
 		s.move(item, original)
