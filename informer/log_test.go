@@ -48,14 +48,17 @@ func failingSources(fail func() error) map[string]Source[string] {
 }
 
 func TestLogOmitsWhatAnErrorHides(t *testing.T) {
-	_, invalidURL := url.Parse("pg://ann:hunter2@host/%zz")
+	dial := func(address string) error {
+		_, err := url.Parse(address)
+		return err
+	}
 	tests := map[string]struct {
 		fail func() error
 		want string
 	}{
 		"LogValue":    {fail: func() error { return new(keyError) }, want: "key refused"},
 		"panic":       {fail: func() error { panic(new(keyError)) }, want: "panic: key refused"},
-		"invalid URL": {fail: func() error { return invalidURL }, want: "parse: invalid URL"},
+		"invalid URL": {fail: func() error { return dial("pg://ann:hunter2@host/%zz") }, want: "parse: invalid URL"},
 	}
 	for name, tt := range tests {
 		for place, source := range failingSources(tt.fail) {
