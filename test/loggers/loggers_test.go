@@ -45,7 +45,7 @@ var handlers = map[string]func(io.Writer) slog.Handler{
 // hideByType replaces the values of some types by their ID.
 func hideByType(_ []string, a slog.Attr) slog.Attr {
 	switch a.Value.Any().(type) {
-	case login, appointment, child, dsn, download, *loginError:
+	case login, appointment, dsn, download, *loginError:
 		return slog.String(a.Key, id)
 	}
 	return a
@@ -63,8 +63,8 @@ type (
 		Lasts        time.Duration
 	}
 	child struct {
-		ID, Password string
-		Parent       *child
+		ID, token string
+		Parent    *child
 	}
 	tagged struct {
 		ID       string `json:"id"`
@@ -84,13 +84,15 @@ type (
 	}
 	card string
 
-	zapItem struct {
+	zapItem  struct{ ID, Password string }
+	zapOrder struct {
 		ID, Password string
-		Retries      *int
+		Owner        *login
 	}
-	klogItem struct {
+	klogItem  struct{ ID, Password string }
+	klogOrder struct {
 		ID, Password string
-		Retries      *int
+		Owner        *login
 	}
 	slogItem struct {
 		ID, Password string
@@ -102,12 +104,18 @@ type (
 
 func (card) String() string             { return "****" }
 func (i klogItem) MarshalLog() any      { return i.ID }
+func (o klogOrder) MarshalLog() any     { return o.ID }
 func (i slogItem) LogValue() slog.Value { return slog.StringValue(i.ID) }
 func (i stringItem) String() string     { return i.ID }
 func (e *loginError) Error() string     { return id + ": wrong password " + e.password }
 
 func (i zapItem) MarshalLogObject(e zapcore.ObjectEncoder) error {
 	e.AddString("id", i.ID)
+	return nil
+}
+
+func (o zapOrder) MarshalLogObject(e zapcore.ObjectEncoder) error {
+	e.AddString("owner", o.Owner.ID)
 	return nil
 }
 
@@ -135,7 +143,6 @@ func TestPoolShowsNoSecretThatTheLoggerWouldHide(t *testing.T) {
 		"exported field":   {login{id, secret}, identical},
 		"array":            {[1]session{{id, secret}}, identical},
 		"times":            {appointment{id, secret, at, time.Hour}, identical},
-		"nil pointer":      {child{ID: id, Password: secret}, identical},
 		"MarshalLogObject": {zapItem{ID: id, Password: secret}, identical},
 		"MarshalLog":       {klogItem{ID: id, Password: secret}, identical},
 		"LogValue":         {slogItem{id, secret, new(int)}, identical},
@@ -147,11 +154,12 @@ func TestPoolShowsNoSecretThatTheLoggerWouldHide(t *testing.T) {
 		"URL in a field": {download{link}, named},
 		"tag":            {tagged{id, secret, secret}, named},
 		"masked field":   {payment{id, secret, secret}, named},
+		"nil pointer":    {child{ID: id, token: secret}, named},
 		"pointer field":  {job{id, session{id, secret}, new(int), secret}, named},
 
 		"pointer":                        {&login{id, secret}, anonymous},
-		"MarshalLogObject and a pointer": {zapItem{id, secret, new(int)}, anonymous},
-		"MarshalLog and a pointer":       {klogItem{id, secret, new(int)}, anonymous},
+		"MarshalLogObject and a pointer": {zapOrder{id, secret, &login{}}, anonymous},
+		"MarshalLog and a pointer":       {klogOrder{id, secret, &login{}}, anonymous},
 	}
 	for name, tt := range tests {
 		for logger, newHandler := range handlers {
@@ -169,6 +177,22 @@ func TestPoolShowsNoSecretThatTheLoggerWouldHide(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The nil field that makes Process panic would make zap panic too, and end the program.
+func TestPoolLogsAnItemWithANilField(t *testing.T) {
+	var log strings.Builder
+	p := worker.Pool[zapOrder]{
+		Process:     func(_ context.Context, o zapOrder) error { return errors.New(o.Owner.ID) },
+		MaxAttempts: 1,
+		Logger:      slog.New(handlers["zap"](&log)),
+	}
+	p.Add(zapOrder{ID: id, Password: secret})
+	p.RunUntilIdle(t.Context())
+
+	if got := log.String(); !strings.Contains(got, `"item":"loggers_test.zapOrder"`) || !strings.Contains(got, "nil pointer") {
+		t.Errorf("log = %s, want the item's type and the panic", got)
 	}
 }
 
