@@ -23,7 +23,7 @@ const (
 	failedPrefix  = `level=WARN msg="typedqueue: source failed" err=`
 	failingPrefix = `level=WARN msg="typedqueue: source is failing" err=`
 	hungListLine  = failingPrefix + `"list is ignoring its context, so the cache is stale; canceled by: context deadline exceeded"`
-	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale; canceled by: typedqueue: the watch is being replaced"`
+	hungWatchLine = failingPrefix + `"watch is ignoring its context, so the cache is stale; canceled by: typedqueue: the watch is being replaced: context canceled"`
 	lateWatchLine = failingPrefix + `"watch after version 1: returned long after its context was done"`
 	blockedLine   = `level=WARN msg="typedqueue: a handler is blocking the cache" after=1m0s`
 	slowStopLine  = `level=WARN msg="typedqueue: still waiting for the canceled source to return" after=1m0s`
