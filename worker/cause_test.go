@@ -98,13 +98,13 @@ func fetch(ctx context.Context, client *http.Client, url string) error {
 	return err
 }
 
-func TestCauseOfTimeoutIsLikeDeadlineExceededAndNamesTheField(t *testing.T) {
+func TestCauseOfTimeoutIsDeadlineExceededItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[string]()
 		p.Timeout = time.Second
 		p.Process = func(ctx context.Context, _ string) error {
 			checkCause(t, "Process", ctx)
-			check.Equal(t, "message", context.Cause(ctx).Error(), "typedqueue: Pool.Timeout: context deadline exceeded")
+			check.Equal(t, "cause == DeadlineExceeded", context.Cause(ctx) == context.DeadlineExceeded, true)
 			return nil
 		}
 		p.Add("a")
