@@ -54,10 +54,11 @@ func TestFirstReleaseLeavesWholeParagraphsAndPlainGoGet(t *testing.T) {
 		t.Fatalf("%s: %v\n%s", sed, err, output)
 	}
 
-	obsolete := regexp.MustCompile(`\.\./typedqueue|not published|@v0\.0\.0`)
+	obsolete := regexp.MustCompile(`\.\./typedqueue|not published|no release|@v0\.0\.0`)
 	for _, dir := range modules {
 		readme := filepath.Join(dir, "README.md")
-		before := strings.Split(scratch.ReadFile(t, filepath.Join(repo, readme)), "\n\n")
+		original := scratch.ReadFile(t, filepath.Join(repo, readme))
+		before := strings.Split(strings.Replace(original, "yet,** and no release.", "yet.**", 1), "\n\n")
 		after := scratch.ReadFile(t, filepath.Join(clone, readme))
 
 		commands := "```sh\ngo get " + path.Join("example.com/typedqueue", dir) + "\n"
