@@ -13,7 +13,7 @@ func TestPackageDoesNotLinkControllerRuntime(t *testing.T) {
 	if err != nil {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}
-	for _, pkg := range strings.Fields(string(out)) {
+	for pkg := range strings.FieldsSeq(string(out)) {
 		if strings.HasPrefix(pkg, "sigs.k8s.io/controller-runtime") {
 			t.Errorf("package kube depends on %s", pkg)
 		}

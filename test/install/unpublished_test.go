@@ -23,14 +23,13 @@ const repo = "../.."
 
 var contrib = []string{"contrib/debugpage", "contrib/etcd", "contrib/kube", "contrib/prometheus"}
 
-func TestContribInstallsAfterRootFromClone(t *testing.T) {
+func TestContribInstallsFromClone(t *testing.T) {
 	tools.Require(t, "sh")
 	for _, dir := range contrib {
 		t.Run(path.Base(dir), func(t *testing.T) {
 			readme := path.Join(dir, "README.md")
 			commands := []string{
 				"go mod init app",
-				find(t, "README.md", "```sh\n([^`]*)```"),
 				find(t, readme, "`(go mod edit [^`]*)`"),
 				find(t, readme, "(?m)^(go get .*)"),
 			}

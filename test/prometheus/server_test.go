@@ -101,7 +101,7 @@ func (s *server) waitForData(t *testing.T, query string) {
 	t.Helper()
 	retry(t, func() error {
 		// NaN fails every ordered comparison.
-		result, _, err := s.client.Query(t.Context(), "("+query+") > -Inf", time.Now())
+		result, _, _, err := s.client.Query(t.Context(), "("+query+") > -Inf", time.Now())
 		if err != nil {
 			return fmt.Errorf("query %s: %w", query, err)
 		}

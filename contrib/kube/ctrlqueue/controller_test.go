@@ -12,9 +12,7 @@ import (
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/workqueue"
-	"k8s.io/utils/ptr"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
@@ -66,7 +64,7 @@ func newOperator(t *testing.T, options controller.Options, workers int) *operato
 		starts:    make(map[reconcile.Request][]time.Duration),
 	}
 	options.Reconciler, options.MaxConcurrentReconciles = o, workers
-	options.Logger, options.SkipNameValidation = logr.Discard(), ptr.To(true)
+	options.Logger, options.SkipNameValidation = logr.Discard(), new(true)
 
 	var err error
 	if o.controller, err = controller.NewUnmanaged(anyName, options); err != nil {
@@ -89,8 +87,6 @@ func (o *operator) start(prepare func()) {
 	result := make(chan error)
 	go func() { result <- o.controller.Start(ctx) }()
 	o.t.Cleanup(func() {
-		// The queue of controller-runtime v0.23 can deadlock if Get races with its shutdown.
-		synctest.Wait()
 		cancel()
 		synctest.Wait()
 		close(o.stopped)
@@ -110,7 +106,7 @@ func (o *operator) Reconcile(_ context.Context, req reconcile.Request) (reconcil
 	case <-o.stopped:
 	}
 	if b.keepsPolling {
-		return reconcile.Result{RequeueAfter: time.Minute, Priority: ptr.To(0)}, nil
+		return reconcile.Result{RequeueAfter: time.Minute, Priority: new(0)}, nil
 	}
 	return reconcile.Result{RequeueAfter: b.requeueAfter}, b.err
 }
@@ -127,7 +123,7 @@ func (o *operator) deliver(b behavior, objects []reconcile.Request, initial bool
 		o.behaviors[req] = b
 		o.mu.Unlock()
 
-		obj := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: req.Namespace, Name: req.Name}}
+		obj := &corev1.ConfigMap{Namespace: req.Namespace, Name: req.Name}
 		e := event.CreateEvent{Object: obj, IsInInitialList: initial}
 		new(handler.EnqueueRequestForObject).Create(o.t.Context(), e, o.queue)
 	}
@@ -157,7 +153,7 @@ func (o *operator) timeChanges(objects ...reconcile.Request) (longest time.Durat
 			if check.Elapsed() > changed+time.Hour {
 				o.t.Fatalf("%v has waited for an hour", obj)
 			}
-			check.Advance(time.Second)
+			synctest.Sleep(time.Second)
 		}
 		longest = max(longest, o.startsOf(obj)[0]-changed)
 	}
@@ -196,7 +192,7 @@ func TestSlowNamespaceAtMostDoublesTheTimeOfBurst(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o := newOperator(t, options, tt.workers)
 				o.start(func() { o.change(tt.slow, inNamespace("slow", tt.slowObjects)...) })
-				check.Advance(time.Second)
+				synctest.Sleep(time.Second)
 				took = o.timeChanges(inNamespace("burst", tt.changes)...)
 			})
 			return took
@@ -212,7 +208,7 @@ func TestSmallNamespacesAtMostDoubleTheGapBetweenPolls(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o := newOperator(t, options, 1)
 			o.start(func() { o.list(behavior{takes: 200 * time.Millisecond, requeueAfter: time.Minute}, objects...) })
-			check.Advance(20 * time.Minute)
+			synctest.Sleep(20 * time.Minute)
 
 			for _, obj := range objects {
 				var previous time.Duration
@@ -244,7 +240,7 @@ func TestEachLaneGetsHalfOfTheTimeAtTheHighestPriority(t *testing.T) {
 					o.change(behavior{takes: takes.backlog}, backlog...)
 					o.change(behavior{takes: takes.small}, small...)
 				})
-				check.Advance(period)
+				synctest.Sleep(period)
 
 				margin := time.Duration(workers) * long // for the attempts in flight
 				check.Between(t, "time for the backlog", time.Duration(o.count(backlog))*takes.backlog, total/2-margin, total/2+margin)
@@ -273,7 +269,7 @@ func TestLongReconcilesOfOneLaneLeaveWorkersForTheOther(t *testing.T) {
 				o.change(tt.backlog, backlog...)
 				o.change(tt.others, others...)
 			})
-			check.Advance(time.Minute)
+			synctest.Sleep(time.Minute)
 			check.Equal(t, "quick Reconciles", o.count(tt.quick), len(tt.quick))
 		})
 	}
@@ -289,7 +285,7 @@ func TestLongReconcileIsForgottenOnceQueueIsEmpty(t *testing.T) {
 			o.change(quick, first...)
 			o.change(behavior{takes: takes}, long)
 		})
-		check.Advance(time.Hour)
+		synctest.Sleep(time.Hour)
 		return o
 	}
 
@@ -297,7 +293,7 @@ func TestLongReconcileIsForgottenOnceQueueIsEmpty(t *testing.T) {
 		check.Bubble(t, fmt.Sprint("turns, after a Reconcile of ", takes), func(t *testing.T) {
 			o := anHourLater(t, workers, newRequest("b", 0), takes)
 			o.change(quick, inNamespace("burst", 1000)...)
-			check.Advance(time.Second)
+			synctest.Sleep(time.Second)
 			check.Between(t, "wait of a change", o.timeChanges(newRequest("quiet", 0)), 0, 3*quick.takes)
 		})
 		check.Bubble(t, fmt.Sprint("age, after a Reconcile of ", takes), func(t *testing.T) {
@@ -319,7 +315,7 @@ func TestLongReconcileIsForgottenOnceItsPriorityIsEmpty(t *testing.T) {
 			o.change(quick, inNamespace("a", 2)...)
 			o.change(behavior{takes: 30 * time.Minute}, newRequest("b", 0))
 		})
-		check.Advance(time.Hour)
+		synctest.Sleep(time.Hour)
 
 		o.change(quick, inNamespace("burst", 1000)...)
 		check.Between(t, "wait of a change", o.timeChanges(newRequest("quiet", 0)), 0, poll.takes+3*quick.takes)
@@ -339,7 +335,7 @@ func TestChangesDoNotUseTheInitialListsHalf(t *testing.T) {
 			})
 			for i := 0; len(o.startsOf(listed[len(listed)-1])) == 0 && check.Elapsed() < time.Hour; i++ {
 				o.change(behavior{takes: 700 * time.Millisecond}, newRequest([]string{"busy", "busy", "other"}[i%3], i))
-				check.Advance(time.Second)
+				synctest.Sleep(time.Second)
 			}
 			took = check.Elapsed()
 		})
@@ -357,11 +353,11 @@ func TestPollingGoesOnOnlyWithoutPriorities(t *testing.T) {
 			options.UsePriorityQueue = &usePriorityQueue
 			o := newOperator(t, options, 1)
 			o.start(func() { o.list(behavior{takes: quick.takes, requeueAfter: 10 * time.Second}, polled...) })
-			check.Advance(time.Second)
+			synctest.Sleep(time.Second)
 
 			for range 60 {
 				o.change(quick, inNamespace("busy", 30)...)
-				check.Advance(time.Second)
+				synctest.Sleep(time.Second)
 			}
 			n = o.count(polled) - len(polled)
 		})
@@ -392,14 +388,14 @@ func TestPriorityOfResultKeepsPollingAndLetsChangesPassInitialList(t *testing.T)
 			o.start(func() { o.list(polling, listed...) })
 
 			o.change(quick, changed...)
-			check.Advance(2 * quick.takes)
+			synctest.Sleep(2 * quick.takes)
 			check.Equal(t, "Reconciles of a change during the initial list", o.count(changed), 1)
 
 			// From the end of that list on, changes come faster than the worker can take them.
-			check.Advance(10 * time.Second)
+			synctest.Sleep(10 * time.Second)
 			for range 90 {
 				o.change(quick, inNamespace("busy", 30)...)
-				check.Advance(time.Second)
+				synctest.Sleep(time.Second)
 			}
 			check.Equal(t, "polls of each object", o.count(listed)/len(listed)-1, want)
 		})
@@ -421,7 +417,7 @@ func TestWithoutPrioritiesKeepsTurnsLimiterAndMetrics(t *testing.T) {
 		second, _ := q.Get()
 		check.Equal(t, "items", []string{first, second}, []string{"a1", "b1"})
 		check.Equal(t, "NumRequeues() of the limiter", limiter.NumRequeues("c1"), 1)
-		check.Advance(metricsPeriod)
+		synctest.Sleep(metricsPeriod)
 		check.Equal(t, "adds_total", gather(t, name)["adds_total"], 3)
 	})
 }

@@ -146,7 +146,7 @@ func (c *comparison) event() {
 		opts.After = c.anyDelay()
 	}
 	if c.random.IntN(3) > 0 {
-		opts.Priority = ptr.To(pick(c.random, c.priorities...))
+		opts.Priority = new(pick(c.random, c.priorities...))
 	}
 	mayBeImmediate := opts.After <= 0 || opts.RateLimited
 	if mayBeImmediate && c.delayed.Contains(item) && c.ours.Len() > 0 {

@@ -33,11 +33,11 @@ func TestCopyIsKeptWhileCacheLacksItsLiveOriginal(t *testing.T) {
 		server[from].answerGet(liveOriginal, nil)
 		controller := startController(t, server)
 
-		check.Advance(5 * time.Minute)
+		synctest.Sleep(5 * time.Minute)
 		server[from].events.Add(liveOriginal)
 		synctest.Wait()
 		gets := server[from].gets.Load()
-		check.Advance(5 * time.Minute)
+		synctest.Sleep(5 * time.Minute)
 
 		check.Equal(t, "deletions", server[to].deletions.Load(), 0)
 		check.Equal(t, "calls to Get after the cache has caught up", server[from].gets.Load()-gets, 0)
@@ -73,11 +73,11 @@ func TestCopyIsDeletedIfOriginalGoesBeforeCacheSeesIt(t *testing.T) {
 		server[from].answerGet(liveOriginal, nil)
 		startController(t, server)
 
-		check.Advance(time.Minute)
+		synctest.Sleep(time.Minute)
 		check.Equal(t, "deletions while the original exists", server[to].deletions.Load(), 0)
 
 		server[from].answerGet(nil, errNotFound)
-		check.Advance(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		check.Equal(t, "deletions once it is gone", server[to].deletions.Load(), 1)
 	})
 }
@@ -94,21 +94,21 @@ func TestCopyIsKeptWhileGetFails(t *testing.T) {
 			server[from].answerGet(nil, err)
 			controller := startController(t, server)
 
-			check.Advance(time.Minute)
+			synctest.Sleep(time.Minute)
 			check.Equal(t, "deletions while Get fails", server[to].deletions.Load(), 0)
 			if log := strings.Join(controller.log.Lines(), "\n"); !strings.Contains(log, cause) {
 				t.Errorf("log = %q, want %q", log, cause)
 			}
 
 			server[from].answerGet(nil, errNotFound)
-			check.Advance(5 * time.Minute)
+			synctest.Sleep(5 * time.Minute)
 			check.Equal(t, "deletions once it works", server[to].deletions.Load(), 1)
 		})
 	}
 }
 
 func newConfigMap(namespace string, labels map[string]string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "config", Labels: labels}}
+	return &corev1.ConfigMap{Namespace: namespace, Name: "config", Labels: labels}
 }
 
 // A laggingServer has a client for each namespace. It lists a copy, but no original.

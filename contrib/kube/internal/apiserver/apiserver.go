@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
-	"k8s.io/utils/ptr"
 	"sigs.k8s.io/controller-runtime/pkg/envtest"
 )
 
@@ -43,7 +42,7 @@ func Start(t testing.TB) *Server {
 		},
 		ControlPlaneStartTimeout: timeout,
 		ControlPlaneStopTimeout:  timeout,
-		UseExistingCluster:       ptr.To(false),
+		UseExistingCluster:       new(false),
 	}
 	if _, err := s.env.Start(); err != nil {
 		t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	"k8s.io/utils/ptr"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
@@ -47,7 +46,7 @@ const (
 var queues = []ctrlqueue.NewQueueFunc[reconcile.Request]{nil, ctrlqueue.FairBy(ctrlqueue.Namespace)}
 
 func controllerOptions(newQueue ctrlqueue.NewQueueFunc[reconcile.Request]) controller.Options {
-	return controller.Options{NewQueue: newQueue, MaxConcurrentReconciles: workers, SkipNameValidation: ptr.To(true)}
+	return controller.Options{NewQueue: newQueue, MaxConcurrentReconciles: workers, SkipNameValidation: new(true)}
 }
 
 // A scenario is a row of the table. Its function returns the wait with each of queues.
@@ -108,7 +107,7 @@ func TestWaitsWithAPIServer(t *testing.T) {
 	config := apiserver.Start(t).Config()
 	clientset := kubernetes.NewForConfigOrDie(config)
 	for _, name := range []string{"idle", "busy", "quiet", "small", slowNamespace} {
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		namespace := &corev1.Namespace{Name: name}
 		if _, err := clientset.CoreV1().Namespaces().Create(t.Context(), namespace, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -152,7 +151,7 @@ func (tr *trial) create(namespace string, n int) (requests []reconcile.Request) 
 		req := newRequest(namespace, fmt.Sprint(tr.id, "-", i))
 		requests = append(requests, req)
 		g.Go(func() error {
-			configMap := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: req.Name, Labels: tr.labels()}}
+			configMap := &corev1.ConfigMap{Name: req.Name, Labels: tr.labels()}
 			_, err := tr.clientset.CoreV1().ConfigMaps(namespace).Create(tr.t.Context(), configMap, metav1.CreateOptions{})
 			return err
 		})

@@ -86,12 +86,8 @@ func simulate(t *testing.T, newQueue ctrlqueue.NewQueueFunc[reconcile.Request]) 
 		t.Fatal(err)
 	}
 
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(slices.Max(reportHours))*time.Hour)
 	defer cancel()
-	go func() {
-		check.Advance(time.Duration(slices.Max(reportHours)) * time.Hour)
-		cancel()
-	}()
 	check.ErrorIs(t, "Start()", c.Start(ctx), nil)
 	return s.longest
 }
@@ -138,7 +134,5 @@ func (s *simulation) Reconcile(ctx context.Context, req reconcile.Request) (reco
 	}
 	s.mu.Unlock()
 
-	// The queue of controller-runtime v0.23 can deadlock if Get races with its shutdown,
-	// so the cancellation must not release the workers.
-	return work(context.WithoutCancel(ctx), req), nil
+	return work(ctx, req), nil
 }
