@@ -53,9 +53,9 @@ func TestHungListIsReportedUntilItReturns(t *testing.T) {
 			logs, failures := startRecorded(t.Context(), inf)
 
 			<-hanging
-			check.Advance(6 * time.Minute)
+			synctest.Sleep(6 * time.Minute)
 			check.Equal(t, "calls to OnError a minute after the timeout", failures.Load(), 1)
-			check.Advance(time.Hour)
+			synctest.Sleep(time.Hour)
 			check.Equal(t, "calls to OnError an hour later", failures.Load(), 61)
 			checkStoreContents(t, inf, a1)
 
@@ -63,7 +63,7 @@ func TestHungListIsReportedUntilItReturns(t *testing.T) {
 			synctest.Wait()
 			checkStoreContents(t, inf, a1)
 
-			check.Advance(20 * time.Minute)
+			synctest.Sleep(20 * time.Minute)
 			checkStoreContents(t, inf, a3)
 			check.Equal(t, "calls to OnError after the next list", failures.Load(), 62)
 			lines := slices.Compact(logs.Lines())
@@ -133,7 +133,7 @@ func TestWatchOnSocketMustCloseItWhenCanceled(t *testing.T) {
 			inf := New(revisionKey, WatchSource(watch))
 			logs, _ := startRecorded(t.Context(), inf)
 
-			check.Advance(7 * time.Minute)
+			synctest.Sleep(7 * time.Minute)
 			check.Equal(t, "Len()", inf.Len(), tt.wantLen)
 			check.Equal(t, "log", slices.Compact(logs.Lines()), tt.wantLog)
 		})
@@ -177,7 +177,7 @@ func TestHungWatchIsReportedRepeatedly(t *testing.T) {
 			})
 			_, failures := startRecorded(t.Context(), New(revisionKey, tt.reflector.Source()))
 
-			check.Advance(2 * time.Hour)
+			synctest.Sleep(2 * time.Hour)
 			check.Between(t, "calls to OnError", int(failures.Load()), tt.fewest, tt.most)
 		})
 	}
@@ -208,7 +208,7 @@ func TestEndOfHungWatchIsNoRecovery(t *testing.T) {
 			})
 			logs, _ := startRecorded(t.Context(), New(revisionKey, WatchSource(watch)))
 
-			check.Advance(2 * time.Hour)
+			synctest.Sleep(2 * time.Hour)
 			check.Equal(t, "log", slices.Compact(logs.Lines()), []string{hungWatchLine, lateWatchLine, tt.lastLine})
 		})
 	}
@@ -225,7 +225,7 @@ func TestLongPollsThatIgnoreTheirContextAreNotReported(t *testing.T) {
 		})
 		logs, _ := startRecorded(t.Context(), New(revisionKey, WatchSource(watch)))
 
-		check.Advance(24 * time.Hour)
+		synctest.Sleep(24 * time.Hour)
 		check.Equal(t, "log", logs.Lines(), nil)
 	})
 }
@@ -311,7 +311,7 @@ func TestRequestThatPanicsIsNotReportedAsHung(t *testing.T) {
 		check.Bubble(t, name, func(t *testing.T) {
 			got := check.PanicValue(func() { source(t.Context(), strictSink{newRevisionStore(), t}) })
 			check.Equal(t, "panic value", got, "boom")
-			check.Advance(time.Hour) // the sink fails the test at any report
+			synctest.Sleep(time.Hour) // the sink fails the test at any report
 		})
 	}
 }
@@ -333,10 +333,9 @@ func TestHandlerThatBlocksForAMinuteIsLogged(t *testing.T) {
 			sink.Replace([]revision{a1})
 			synctest.Wait()
 
-			inf.Notify(func(string) { time.Sleep(delay) })
-			synctest.Wait()
+			inf.Notify(func(string) { synctest.Sleep(delay) })
 			sink.Update(a2)
-			check.Advance(24 * time.Hour)
+			synctest.Sleep(24 * time.Hour)
 			check.Equal(t, "log", logs.Lines(), want)
 		})
 	}
@@ -366,12 +365,12 @@ func TestReplaysThatBlockTheCacheForAMinuteAreLogged(t *testing.T) {
 			for check.Elapsed() < 61*time.Second {
 				remove := inf.AddHandler(slow)
 				time.AfterFunc(10*time.Second, remove)
-				check.Advance(interval)
+				synctest.Sleep(interval)
 			}
 			check.Equal(t, "Len()", inf.Len(), tt.wantLen)
 			check.Equal(t, "log", logs.Lines(), tt.wantLog)
 
-			check.Advance(time.Hour)
+			synctest.Sleep(time.Hour)
 			check.Equal(t, "Len() an hour after the last handler", inf.Len(), 199)
 			check.Equal(t, "log an hour after the last handler", logs.Lines(), tt.wantLog)
 		})
@@ -394,7 +393,7 @@ func TestHandlerThatPanicsIsNotLoggedAsBlocking(t *testing.T) {
 
 			inf.AddHandler(h)
 			sink.Update(a2)
-			check.Advance(time.Hour)
+			synctest.Sleep(time.Hour)
 			checkLoggedPanic(t, &logs, "boom")
 		})
 	}
@@ -415,7 +414,7 @@ func TestStopThatWaitsAMinuteForSourceIsLogged(t *testing.T) {
 			})
 			logs, _ := startRecorded(stopAfter(t, 90*time.Second), New(revisionKey, WatchSource(watch)))
 
-			check.Advance(24 * time.Hour)
+			synctest.Sleep(24 * time.Hour)
 			check.Equal(t, "log", logs.Lines(), want)
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -32,11 +33,11 @@ func TestShortInitialListDoesNotSync(t *testing.T) {
 			inf.Interval = time.Hour
 			_, failures := startRecorded(t.Context(), inf)
 
-			check.Advance(5 * time.Minute)
+			synctest.Sleep(5 * time.Minute)
 			check.Equal(t, "HasSynced() after the short list", inf.HasSynced(), false)
 			checkStoreContents(t, inf)
 
-			check.Advance(time.Minute)
+			synctest.Sleep(time.Minute)
 			check.Equal(t, "HasSynced() after the next list", inf.HasSynced(), true)
 			checkStoreContents(t, inf, a2, b1)
 			check.Equal(t, "calls to OnError", failures.Load(), 1)
@@ -99,7 +100,7 @@ func TestListJustWithinItsTimeoutIsAccepted(t *testing.T) {
 			}))
 			_, failures := startRecorded(t.Context(), inf)
 
-			check.Advance(5 * time.Minute)
+			synctest.Sleep(5 * time.Minute)
 			checkStoreContents(t, inf, a1)
 			check.Equal(t, "calls to OnError", failures.Load(), 0)
 		})
@@ -121,7 +122,7 @@ func TestStopDuringListIsNoFailure(t *testing.T) {
 				}))
 				logs, failures := startRecorded(ctx, inf)
 
-				check.Advance(2 * time.Hour)
+				synctest.Sleep(2 * time.Hour)
 				check.ErrorIs(t, "WaitSynced()", inf.WaitSynced(t.Context()), context.Canceled)
 				check.Equal(t, "calls to OnError", failures.Load(), 0)
 				check.Equal(t, "log", logs.Lines(), nil)

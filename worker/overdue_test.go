@@ -47,14 +47,14 @@ func TestAttemptThatOutlivesItsTimeoutIsLogged(t *testing.T) {
 			p.AddAll(numberedItems(p.Workers)...)
 			go p.Run(t.Context())
 
-			check.Advance(p.Timeout + 59*time.Second)
+			synctest.Sleep(p.Timeout + 59*time.Second)
 			check.Equal(t, "early warnings", overdueWarnings(log), nil)
 
 			const warning = `level=WARN msg="typedqueue: attempt is still running after its Timeout" timeout=10s failing=0 unfinished=1000`
 			want := slices.Repeat([]string{warning}, logBurst)
-			check.Advance(time.Second)
+			synctest.Sleep(time.Second)
 			check.Equal(t, "warnings a minute after the Timeout", overdueWarnings(log), want)
-			check.Advance(time.Hour)
+			synctest.Sleep(time.Hour)
 			check.Equal(t, "warnings in the end", overdueWarnings(log), want)
 		})
 	}
@@ -71,12 +71,12 @@ func TestEachAttemptIsOverdueByItsOwnStart(t *testing.T) {
 		go p.Run(t.Context())
 
 		for warnings, wait := range atSeconds(69+70, 1+68+70) {
-			check.Advance(wait - 1)
+			synctest.Sleep(wait - 1)
 			check.Equal(t, "warnings just before one is due", len(overdueWarnings(log)), warnings)
-			check.Advance(1)
+			synctest.Sleep(1)
 			check.Equal(t, "warnings once it is due", len(overdueWarnings(log)), warnings+1)
 		}
-		check.Advance(time.Hour)
+		synctest.Sleep(time.Hour)
 		check.Equal(t, "warnings in the end", len(overdueWarnings(log)), 2)
 	})
 }

@@ -137,14 +137,14 @@ func Eventf(t *rapid.T, format string, args ...any) {
 	}
 }
 
-// Advance is like [check.Advance], but prints the sleep before the events during it.
+// Advance is like [synctest.Sleep], but prints the sleep before the events during it.
 func Advance(t *rapid.T, d time.Duration) {
 	if p := printerOf(t); p != nil && d > 0 {
 		synctest.Wait() // for the events that take no time
 		p.print("")     // for any earlier sleep
 		p.printUntil(time.Now().Add(d), "time.Sleep("+Format(d)+")")
 	}
-	check.Advance(d)
+	synctest.Sleep(d)
 }
 
 // printerOf returns the printer of t's test case, or nil if nothing is to be printed.

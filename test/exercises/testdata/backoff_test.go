@@ -35,14 +35,12 @@ func TestEachItemHasItsOwnBackoff(t *testing.T) {
 				}
 				lastBackoff[item] = want
 
-				time.Sleep(want - time.Nanosecond)
-				synctest.Wait()
+				synctest.Sleep(want - time.Nanosecond)
 				if q.Len() != 0 {
 					t.Fatalf("the item is ready before %v", want)
 				}
 
-				time.Sleep(time.Nanosecond)
-				synctest.Wait()
+				synctest.Sleep(time.Nanosecond)
 				if q.Len() != 1 {
 					t.Fatalf("the item is not ready after %v", want)
 				}
