@@ -2,6 +2,7 @@ package worker_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -110,12 +111,18 @@ func TestSnapshotHasTheTextOfAnError(t *testing.T) {
 	}
 }
 
-// A countedMessage counts the calls to its Error method.
-type countedMessage struct{ calls int }
+func TestSnapshotInJSONHasTheLoggedTextOfAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool[string]()
+		run := runManually(t, p)
+		run.attempt(errTest, "a")
+		run.attempt(worker.RetryAfter(time.Minute, redactedError{errTest}), "b")
 
-func (e *countedMessage) Error() string {
-	e.calls++
-	return "counted"
+		got, err := json.Marshal(p.Snapshot(2).Held)
+		check.ErrorIs(t, "Marshal()", err, nil)
+		check.Equal(t, "JSON", string(got), `[{"Item":"a","DueIn":1000000000,"Failures":1,"Err":"test error"},`+
+			`{"Item":"b","DueIn":60000000000,"Failures":0,"Err":"redacted"}]`)
+	})
 }
 
 func TestEachFailureFormatsItsErrorOnce(t *testing.T) {
@@ -126,10 +133,47 @@ func TestEachFailureFormatsItsErrorOnce(t *testing.T) {
 	}
 	for name, mark := range marks {
 		check.Bubble(t, name, func(t *testing.T) {
-			p, err := newPool[string](), new(countedMessage)
-			runManually(t, p).attempt(mark(err), "a")
+			p := newPool[string]()
+			timesFormatted.Store(0)
+			runManually(t, p).attempt(mark(stringError("counted")), "a")
 			p.Snapshot(1)
-			check.Equal(t, "calls to Error", err.calls, 1)
+			check.Equal(t, "calls to Error", timesFormatted.Load(), 1)
+		})
+	}
+}
+
+// Formatting any of these visits the whole batch.
+func TestOneErrorOfALargeBatchIsFormattedOnce(t *testing.T) {
+	const numItems = 10_000
+	long := strings.Repeat("x", 10*numItems)
+	itemErrs := errorForEach(numberedItems(numItems), func(item int) error { return errorAbout(item) })
+	tests := map[string]struct {
+		err       error
+		wantText  string
+		wantCalls int64
+	}{
+		"map":                   {mapError{"text": long}, long[:1024], 1},
+		"struct around a slice": {outerError{inner: sliceError{long}}, long[:1024], 1},
+		"ItemErrors":            {worker.RetryAfter(time.Hour, itemErrs), "typedqueue: errors for 10000 items", 0},
+	}
+	for name, tt := range tests {
+		check.Bubble(t, name, func(t *testing.T) {
+			p := newPool[int]()
+			p.ProcessBatch, p.BatchSize = alwaysReturn[[]int](tt.err), numItems
+			p.AddAll(numberedItems(numItems)...)
+
+			timesFormatted.Store(0)
+			allocated := check.AllocatedBytes(func() { runAndStopAfter(t, p, time.Millisecond) })
+			check.Equal(t, "calls to Error", timesFormatted.Load(), tt.wantCalls)
+			check.Between(t, "bytes allocated for each item", allocated/numItems, 1, 4<<10)
+
+			held := p.Snapshot(numItems).Held
+			check.Equal(t, "held items", len(held), numItems)
+			for _, w := range held {
+				if got := w.Err.Error(); got != tt.wantText {
+					t.Fatalf("Err of item %d = %.100q, want %.100q", w.Item, got, tt.wantText)
+				}
+			}
 		})
 	}
 }
@@ -182,7 +226,7 @@ func TestEachItemOfALargeBatchKeepsTheTextOfItsError(t *testing.T) {
 	})
 }
 
-func TestIncompleteErrorKeepsErrorsWholeUnlessTheJobReturnsTheirText(t *testing.T) {
+func TestIncompleteErrorKeepsErrorsWholeUnlessTheJobReturnsSmallerOnes(t *testing.T) {
 	const numItems = 200
 	run := func(convert func(error) error) (kept int, err error) {
 		p := newPool[int]()
@@ -195,8 +239,8 @@ func TestIncompleteErrorKeepsErrorsWholeUnlessTheJobReturnsTheirText(t *testing.
 		return (check.LiveHeapBytes() - before) / numItems, err
 	}
 
-	kept, _ := run(func(err error) error { return errors.New(err.Error()) })
-	check.Between(t, "bytes kept for each text", kept, math.MinInt, 10<<10)
+	kept, _ := run(func(error) error { return errors.New("upload failed") })
+	check.Between(t, "bytes kept for each small error", kept, math.MinInt, 10<<10)
 
 	_, err := run(func(err error) error { return err })
 	failed := err.(*worker.IncompleteError[int]).Failed
