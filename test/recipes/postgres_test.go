@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -106,6 +108,91 @@ func TestPostgresAnnouncesReplicatedChanges(t *testing.T) {
 	c.waitForWrite(t, s, "eve")
 	c.waitUntilEqual(t, s)
 }
+
+// A dump creates the table, then loads its rows, and creates its key and triggers last.
+// With --clean, it first drops them in the opposite order.
+const (
+	numRestored  = 10_000
+	restoreTable = `
+		DROP TRIGGER truncated ON users; DROP TRIGGER changed ON users; DROP TABLE users;
+		CREATE TABLE users (name text NOT NULL, email text NOT NULL);`
+	restoreRows     = `INSERT INTO users SELECT n, 'restored' FROM generate_series(0, 9999) n;`
+	restoreTriggers = `
+		ALTER TABLE users ADD PRIMARY KEY (name);
+		CREATE TRIGGER changed AFTER INSERT OR UPDATE OR DELETE ON users FOR EACH ROW EXECUTE FUNCTION notify_users();
+		CREATE TRIGGER truncated AFTER TRUNCATE ON users EXECUTE FUNCTION notify_users();`
+)
+
+func TestPostgresDeletesNothingDuringRestore(t *testing.T) {
+	t.Parallel()
+	// Each starts the restore, and returns once the recipe has met the empty table.
+	starts := map[string]func(*testing.T, postgresServer, *cache, *queryHook){
+		"into a new database": func(t *testing.T, s postgresServer, c *cache, _ *queryHook) {
+			must(t, s.exec(restoreTable))
+			must(t, s.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'recipe'"))
+			waitForCount(t, "failures", &c.failures, 2)
+		},
+		"just before a list": func(t *testing.T, s postgresServer, c *cache, hook *queryHook) {
+			hook.before.Store("SELECT name, email FROM users", restoreTable)
+			must(t, s.exec("SELECT pg_notify('users', '')")) // as after a TRUNCATE
+			waitForCount(t, "failures", &c.failures, 1)
+		},
+		"just before a changed row is read": func(t *testing.T, s postgresServer, c *cache, hook *queryHook) {
+			hook.before.Store("SELECT name, email FROM users WHERE name = ANY($1)", restoreTable)
+			must(t, s.exec("SELECT pg_notify('users', '0')"))
+			waitForCount(t, "failures", &c.failures, 1)
+		},
+	}
+	for name, start := range starts {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startPostgres(t).(postgresServer)
+			must(t, s.put("live", names(numRestored)...))
+			hook := &queryHook{t: t, server: s}
+			s.tracer = hook
+			c := startCache(t, s, time.Hour)
+			var deletions atomic.Int64
+			c.AddHandler(informer.Handler[string, recipes.User]{OnDelete: func(string, recipes.User) { deletions.Add(1) }})
+
+			start(t, s, c, hook)
+			check.Equal(t, "recoveries during the restore", c.recoveries.Load(), 0)
+			must(t, s.exec(restoreRows))
+			must(t, s.exec(restoreTriggers))
+
+			c.waitUntilEqual(t, s)
+			c.checkRecoversOnce(t, s)
+			check.Equal(t, "deletions", deletions.Load(), 0)
+		})
+	}
+}
+
+// The whole restore falls between two pings, and sends no notification.
+func TestPostgresListsAgainOnceItsTriggerIsReplaced(t *testing.T) {
+	t.Parallel()
+	s := startPostgres(t).(postgresServer)
+	must(t, s.put("live", names(numRestored)...))
+	c := startCache(t, s, time.Hour)
+
+	must(t, s.exec(restoreTable+restoreRows+restoreTriggers))
+	c.waitUntilEqual(t, s)
+	check.Equal(t, "users", c.Len(), numRestored)
+}
+
+// A queryHook is a [pgx.QueryTracer] that changes the database just before a query.
+type queryHook struct {
+	t      *testing.T
+	server postgresServer
+	before sync.Map // the statements to run once, by query
+}
+
+func (h *queryHook) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	if sql, ok := h.before.LoadAndDelete(query.SQL); ok {
+		check.ErrorIs(h.t, "the statements before a query", h.server.exec(sql.(string)), nil)
+	}
+	return ctx
+}
+
+func (*queryHook) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
 // Behind PgBouncer in transaction mode, the cache synced and then never changed.
 func TestPostgresFailsIfProxyPoolsTransactions(t *testing.T) {

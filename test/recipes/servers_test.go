@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
@@ -170,8 +171,9 @@ func (s redisServer) repairWatches() error {
 
 type postgresServer struct {
 	*process
-	ctx  context.Context
-	pool *pgxpool.Pool
+	ctx    context.Context
+	pool   *pgxpool.Pool
+	tracer pgx.QueryTracer // of the sources
 }
 
 func startPostgres(t *testing.T) server {
@@ -204,13 +206,14 @@ func startPostgres(t *testing.T) server {
 	p.ping = pool.Ping
 	p.start(t)
 
-	s := postgresServer{p, t.Context(), pool}
+	s := postgresServer{process: p, ctx: t.Context(), pool: pool}
 	must(t, s.exec(recipes.PostgresSchema))
 	return s
 }
 
 func (s postgresServer) source(relistInterval time.Duration, watches *atomic.Int64) informer.Source[recipes.User] {
 	config := s.pool.Config().ConnConfig
+	config.Tracer = s.tracer
 	config.RuntimeParams["application_name"] = "recipe"
 	config.OnNotification = func(*pgconn.PgConn, *pgconn.Notification) {} // as in the Config of a Conn
 	return func(ctx context.Context, sink informer.Sink[recipes.User]) error {
