@@ -2,6 +2,7 @@ package typedqueue
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -133,4 +134,27 @@ func TestMeterDurationsAddUpOnRealClock(t *testing.T) {
 		s := meter.Stats()
 		check.Equal(t, "durations of an idle queue", []time.Duration{s.LongestProcessing, s.UnfinishedWork}, []time.Duration{0, 0})
 	}
+}
+
+// An attempt may start between a reading of the clock and the lock that follows it.
+func TestDurationsOfBusyMeterAreNeverNegativeOnRealClock(t *testing.T) {
+	const numAttempts = 5000
+	var q Queue[int]
+	meter := NewMeter(&q)
+	meter.OnGet = func(_ int, waited time.Duration) { check.Between(t, "time waited", waited, 0, maxDuration) }
+	meter.OnDone = func(_ int, worked time.Duration) { check.Between(t, "time worked", worked, 0, maxDuration) }
+
+	var wg sync.WaitGroup
+	for worker := range 2 {
+		wg.Go(func() {
+			for i := 0; i < numAttempts && !t.Failed(); i++ {
+				q.Add(worker*numAttempts + i)
+				item, _ := q.Get()
+				s := meter.Stats()
+				check.Between(t, "LongestProcessing", s.LongestProcessing, 0, s.UnfinishedWork)
+				q.Done(item)
+			}
+		})
+	}
+	wg.Wait()
 }
