@@ -55,7 +55,7 @@ var errorTypes = []errorType{
 	// These have the password too, but a Pool must not show it even if they are wrapped.
 	{name: "marshaler", new: func(id int) error { return marshalingError{stringError(textWithID(id))} }},
 	{name: "invalid URL", new: func(id int) error {
-		_, err := url.Parse("https://ann:" + password + "@example.com:port")
+		_, err := url.Parse(fmt.Sprintf("https://ann:%s@example.com:port/%d", password, id))
 		return fmt.Errorf("%s: %w", textWithID(id), err)
 	}},
 
